@@ -69,12 +69,15 @@ check-js: setup-rust setup-js
 	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace kalam-link check
 
+# Binaries that leave this machine have RocksDB inside, and no path to the one of `setup`: RUSTFLAGS, even empty, replaces it.
+OWN_ROCKSDB := ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS"
+
 release: setup-rust
-	cargo build --release --locked --package kalam-server --package kalam-cli
+	$(OWN_ROCKSDB) cargo build --release --locked --package kalam-server --package kalam-cli
 	@echo "built $(CARGO_TARGET_DIR)/release/kalamdb-server and $(CARGO_TARGET_DIR)/release/kalam"
 
 # What is given to others: optimised as a whole, without symbols.
 dist: setup-rust
-	cargo build --profile dist --locked --package kalam-server
-	cargo build --profile dist-shell --locked --package kalam-cli
+	$(OWN_ROCKSDB) cargo build --profile dist --locked --package kalam-server
+	$(OWN_ROCKSDB) cargo build --profile dist-shell --locked --package kalam-cli
 	@echo "built $(CARGO_TARGET_DIR)/dist/kalamdb-server and $(CARGO_TARGET_DIR)/dist-shell/kalam"

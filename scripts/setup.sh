@@ -23,6 +23,8 @@ fail() {
     exit 1
 }
 
+locked_version() { sed -n "/^name = \"$1\"\$/{n;p;}" Cargo.lock | cut -d '"' -f 2; }
+
 # bindgen loads libclang and reads the headers that come with it.
 has_libclang() {
     [ -n "${LIBCLANG_PATH:-}" ] && return 0
@@ -102,6 +104,45 @@ install_toolchain() {
     rustup toolchain install "$channel" --profile minimal --no-self-update "${wanted[@]}" >&2
 }
 
+# RocksDB's C++ is most of a first build, and conda-forge has it compiled. .cargo/config.toml includes this file.
+compiled_config=.cargo/compiled.toml
+
+# The version that librocksdb-sys would compile stands behind its own: 0.19.0+11.8.1.
+rocksdb_version() { locked_version librocksdb-sys | sed 's/.*+//'; }
+rocksdb_home() { echo "$HOME/.cache/kalamdb/rocksdb-$(rocksdb_version)"; }
+
+# True if the library is there with everything that it loads.
+has_rocksdb() {
+    local needs
+    needs=$(ldd "$(rocksdb_home)/lib/librocksdb.so.$(rocksdb_version)" 2>&1) && [[ $needs != *'not found'* ]]
+}
+
+install_rocksdb() {
+    has micromamba && has ldd || return 1
+    say "installing RocksDB $(rocksdb_version) into $(rocksdb_home)"
+    rm -rf "$(rocksdb_home)"
+    micromamba create --quiet --yes --prefix "$(rocksdb_home)" --override-channels --channel conda-forge \
+        "rocksdb=$(rocksdb_version)=*default" >&2 && has_rocksdb && return
+    say "no compiled RocksDB to be had: cargo compiles it (ROCKSDB_COMPILE=1 skips this attempt)"
+    return 1
+}
+
+# Programs find the library, and the newer C++ library beside it, by a path that is linked into them. RUSTFLAGS would
+# replace that path.
+choose_rocksdb() {
+    local own_choice=${ROCKSDB_COMPILE:-}${ROCKSDB_LIB_DIR:-}${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set} config
+    if [ -n "$own_choice" ] || ! { has_rocksdb || install_rocksdb; }; then
+        rm -f "$compiled_config"
+        return
+    fi
+    config="[env]
+ROCKSDB_LIB_DIR = \"$(rocksdb_home)/lib\"
+
+[target.$(rustc --print host-tuple)]
+rustflags = [\"-C\", \"link-arg=-Wl,-rpath,$(rocksdb_home)/lib\"]"
+    [ "$config" = "$(cat "$compiled_config" 2>/dev/null)" ] || echo "$config" >"$compiled_config"
+}
+
 node_major() { node --version 2>/dev/null | sed 's/^v//; s/\..*//'; }
 
 # Distributions ship a Node that is too old for the tools: take one of the npm registry then, for this project alone.
@@ -119,7 +160,7 @@ install_node() {
 }
 
 # What makes JavaScript of the core's wasm: in exactly the version of the library.
-bindgen_version() { sed -n '/^name = "wasm-bindgen"$/{n;s/^version = "\(.*\)"$/\1/p;}' Cargo.lock; }
+bindgen_version() { locked_version wasm-bindgen; }
 has_bindgen() { [ "$(wasm-bindgen --version 2>/dev/null)" = "wasm-bindgen $(bindgen_version)" ]; }
 install_bindgen() {
     say "installing wasm-bindgen $(bindgen_version)"
@@ -142,6 +183,7 @@ if wants rust; then
     has rustup || fail "please install rustup (https://rustup.rs), then try again"
     channel=$(toolchain_setting channel)
     has_toolchain "$channel" || install_toolchain "$channel"
+    choose_rocksdb
 fi
 
 if wants js; then

@@ -26,6 +26,11 @@ jobs:
             ~/.cargo/registry
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
+          restore-keys: rust-${{ runner.os }}-
+      # With it, `make setup` takes a compiled RocksDB.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: make check-rust test-rust
 
   wasm:
@@ -46,4 +51,9 @@ jobs:
             ~/.cargo/registry
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
+          restore-keys: rust-${{ runner.os }}-
+      # With it, `make setup` takes a compiled RocksDB.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: make check-js test-js
