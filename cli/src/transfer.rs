@@ -1,18 +1,32 @@
-//! Rows in bulk: `kalam import`, `kalam export` and `\copy`. The files are read and written here; what a value means is
-//! the server's affair.
+//! Rows in bulk: `kalam import`, `kalam export` and `\copy`.
+//!
+//! In an import a `reader` cuts the input into cells, the `survey` finds how each column is written, `convert` makes
+//! parameters of the cells, and `batches` sends them. An export writes to a `sink`.
 
 mod batches;
 mod cells;
+mod columns;
+mod convert;
 pub mod copy;
+mod create;
 mod csv;
 mod error;
 pub mod export;
 mod files;
+mod formulas;
 pub mod import;
+mod lines;
+mod mapping;
+mod names;
+mod notes;
+mod options;
 mod progress;
+mod reader;
+mod refusal;
 mod sink;
 mod source;
 mod state;
+mod survey;
 mod table;
 
 pub use copy::copy;

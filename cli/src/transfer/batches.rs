@@ -5,16 +5,17 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kalam_link::{Client, Error as LinkError, ErrorCode, Field, Json, SqlRequest, Transport};
+use kalam_link::{Client, Error as LinkError, ErrorCode, Field, SqlRequest, Transport};
 use tokio::sync::mpsc;
 
 use super::error::Error;
 use super::progress::{Progress, Refused, Written};
-use super::source::{Row, Source};
-use super::table::{Table, quoted};
+use super::source::{Params, Row, Source};
+use super::state::State;
+use super::table::{OnConflict, Table, quoted};
 
 /// What the server takes in one statement.
-pub const PARAMETERS_MAX: usize = 65_535;
+const PARAMETERS_MAX: usize = 65_535;
 // Leaves room in a request of 10 MB for what JSON adds, and in a command of 16 MB.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 // Half a minute in all, after which a person should look.
@@ -24,6 +25,7 @@ const DELAY_FIRST: Duration = Duration::from_millis(100);
 /// Rows that go into one statement.
 pub struct Batch {
     pub number: u64,
+    pub columns: Vec<Field>,
     pub rows: Vec<ReadyRow>,
     /// Rows among them that are none.
     pub refused: Vec<Refused>,
@@ -32,17 +34,13 @@ pub struct Batch {
 
 pub struct ReadyRow {
     pub line: u64,
-    pub params: Vec<Json>,
+    pub params: Params,
     pub input: String,
 }
 
-/// Cuts the input into batches until it ends or nobody takes them. The same input is always cut the same way.
-pub fn cut(
-    source: &mut Source,
-    rows_max: usize,
-    finished: u64,
-    sender: &mpsc::Sender<Batch>,
-) -> Result<(), Error> {
+/// Cuts the input into batches until it ends or nobody takes them. The same input is always cut the same way, so
+/// those that `state` has dealt with are passed over.
+pub fn cut(source: &mut Source, state: &State, sender: &mpsc::Sender<Batch>) -> Result<(), Error> {
     let mut number = 0;
     let mut batch = Vec::new();
     let mut bytes = 0;
@@ -53,6 +51,11 @@ pub fn cut(
             bytes += row.input.len();
             batch.push(row);
         }
+        // The objects of JSON may bring more columns than the plan has.
+        let rows_max = state
+            .plan
+            .batch_rows
+            .min(rows_that_fit(source.columns.filled().len()));
         let full = batch.len() >= rows_max || bytes >= BATCH_BYTES_MAX;
         if batch.is_empty() || !(full || ended) {
             if ended {
@@ -60,16 +63,25 @@ pub fn cut(
             }
             continue;
         }
-        let rows = std::mem::take(&mut batch);
+        let ready = ready(number, source.fields(), std::mem::take(&mut batch));
         bytes = 0;
-        if number >= finished && sender.blocking_send(ready(number, rows)).is_err() {
+        if number + 1 == state.batches && ready.last_line != state.last_line {
+            return Err(Error::OtherBatches {
+                line: state.last_line,
+            });
+        }
+        if number >= state.batches && sender.blocking_send(ready).is_err() {
             return Ok(());
         }
         number += 1;
     }
 }
 
-fn ready(number: u64, all: Vec<Row>) -> Batch {
+pub fn rows_that_fit(columns: usize) -> usize {
+    PARAMETERS_MAX / columns.max(1)
+}
+
+fn ready(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
     let last_line = all.last().map_or(0, |row| row.line);
     let mut rows = Vec::with_capacity(all.len());
     let mut refused = Vec::new();
@@ -80,20 +92,22 @@ fn ready(number: u64, all: Vec<Row>) -> Batch {
     } in all
     {
         match params {
-            Ok(params) => rows.push(ReadyRow {
+            Ok(None) => {}
+            Ok(Some(params)) => rows.push(ReadyRow {
                 line,
                 params,
                 input,
             }),
             Err(reason) => refused.push(Refused {
                 line,
-                reason,
+                reason: reason.to_string(),
                 input,
             }),
         }
     }
     Batch {
         number,
+        columns,
         rows,
         refused,
         last_line,
@@ -104,8 +118,7 @@ fn ready(number: u64, all: Vec<Row>) -> Batch {
 pub struct Writer {
     pub client: Client,
     pub table: Table,
-    pub columns: Vec<Field>,
-    pub conflict_clause: String,
+    pub on_conflict: OnConflict,
     /// Whether the server may have forgotten the request ids of the run that is resumed.
     pub ids_forgotten: bool,
     pub progress: Arc<Mutex<Progress>>,
@@ -140,14 +153,14 @@ impl Writer {
             }
             let is_halved = self.progress().state.halved.contains(&piece.id);
             if !is_halved {
-                match (self.send(&piece).await?, piece.rows) {
+                match (self.send(&batch.columns, &piece).await?, piece.rows) {
                     (Answer::Written(rows), all) => {
                         written.rows += rows;
                         written.skipped += (all.len() as u64).saturating_sub(rows);
                         continue;
                     }
                     (Answer::Refused(reason, code), [row]) => {
-                        if self.is_there(row, code).await? {
+                        if self.is_there(&batch.columns, row, code).await? {
                             written.skipped += 1;
                         } else {
                             written.refused.push(Refused {
@@ -182,16 +195,19 @@ impl Writer {
     }
 
     /// Sends until there is an answer that says something about the rows.
-    async fn send(&self, piece: &Piece<'_>) -> Result<Answer, Error> {
+    async fn send(&self, columns: &[Field], piece: &Piece<'_>) -> Result<Answer, Error> {
         let rows = piece.rows;
         let import_id = self.progress().state.import_id.clone();
+        let conflict_clause = self.table.conflict_clause(columns, self.on_conflict)?;
         let request = SqlRequest {
-            sql: self
-                .table
-                .insert(&self.columns, rows.len(), &self.conflict_clause),
+            sql: self.table.insert(
+                columns,
+                rows.iter().map(|row| &row.params),
+                &conflict_clause,
+            ),
             params: Some(
                 rows.iter()
-                    .flat_map(|row| row.params.iter().cloned())
+                    .flat_map(|row| row.params.iter().flatten().cloned())
                     .collect(),
             ),
             namespace_id: None,
@@ -200,6 +216,7 @@ impl Writer {
         let mut delay = DELAY_FIRST;
         let mut attempt = 1;
         loop {
+            self.progress().possible_writes += 1;
             let answer = self.client.request(request.clone(), Transport::Http).await;
             let error = match answer {
                 Ok(response) => {
@@ -207,10 +224,12 @@ impl Writer {
                         .results
                         .first()
                         .map_or(0, |result| result.row_count);
+                    self.progress().possible_writes -= u64::from(rows == 0);
                     return Ok(Answer::Written(rows));
                 }
                 Err(error) => error,
             };
+            self.progress().possible_writes -= u64::from(has_written_nothing(&error));
             match fate(&error) {
                 Fate::Rows(code) => return Ok(Answer::Refused(reason(&error), code)),
                 Fate::Again if attempt < ATTEMPTS_MAX => {
@@ -225,17 +244,23 @@ impl Writer {
 
     /// Whether a row that violates its key was written by the run that is resumed. Only where the server no longer
     /// knows that by the request id.
-    async fn is_there(&self, row: &ReadyRow, code: ErrorCode) -> Result<bool, Error> {
+    async fn is_there(
+        &self,
+        columns: &[Field],
+        row: &ReadyRow,
+        code: ErrorCode,
+    ) -> Result<bool, Error> {
         if !self.ids_forgotten || code != ErrorCode::ConstraintViolation {
             return Ok(false);
         }
         let mut params = Vec::new();
         let mut conditions = Vec::new();
         for key in self.table.key() {
-            let Some(place) = self.columns.iter().position(|field| field.name == key.name) else {
+            let mut pairs = columns.iter().zip(&row.params);
+            let Some((_, Some(param))) = pairs.find(|(field, _)| field.name == key.name) else {
                 return Ok(false);
             };
-            params.push(row.params[place].clone());
+            params.push(param.clone());
             conditions.push(format!("{} = ${}", quoted(&key.name), params.len()));
         }
         if params.is_empty() {
@@ -258,6 +283,17 @@ fn reason(error: &LinkError) -> String {
     match error.code() {
         Some(code) => format!("{code}: {error}"),
         None => error.to_string(),
+    }
+}
+
+/// For certain: a request that got no answer, or ran out of time, may have been carried out.
+fn has_written_nothing(error: &LinkError) -> bool {
+    match fate(error) {
+        Fate::Rows(_) => true,
+        Fate::Again => false,
+        Fate::End => {
+            matches!(error, LinkError::Server { error, .. } if error.code.http_status() < 500)
+        }
     }
 }
 

@@ -12,10 +12,11 @@ use arrow::datatypes::{
 };
 use base64::Engine as _;
 use chrono::{DateTime, Datelike as _, NaiveDate, NaiveTime, TimeDelta};
-use kalam_link::core::cell::{append_cell, parse_uuid, value_from_cell};
+use kalam_link::core::cell::{append_cell, parse_uuid};
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Json, Value};
 
+use super::convert::is_mistakable;
 use super::error::Error;
 
 const TYPE_METADATA: &str = "kalam:type";
@@ -236,82 +237,20 @@ pub fn parameter_of(value: &Value) -> Json {
     }
 }
 
-/// The parameter that stands for a value of a file in a column of another type, or why there is none. Numbers of times count
-/// days in one type and microseconds in others, and bytes travel as base64: only text means the same everywhere.
-pub fn parameter_for(value: &Value, column: DataType) -> Result<Json, String> {
-    Ok(match (value, column) {
-        (Value::Date(_), DataType::Date)
-        | (Value::Time(_), DataType::Time)
-        | (Value::Timestamp(_) | Value::DateTime(_), DataType::Timestamp | DataType::DateTime) => {
-            json_of(value)
+/// Whether it is a time whose number an import would take for something else.
+pub fn has_mistakable_number(value: &Value) -> bool {
+    match value {
+        Value::Timestamp(micros) | Value::DateTime(micros) => {
+            is_mistakable(*micros, DataType::Timestamp)
         }
-        (Value::Date(_) | Value::Time(_) | Value::Timestamp(_) | Value::DateTime(_), _) => {
-            let text = time_text(value);
-            Json::String(text.ok_or_else(|| format!("a time of such a year is no {column}"))?)
-        }
-        // As in CSV: a number counts days or microseconds unless it looks like a date.
-        (
-            Value::Int(_) | Value::BigInt(_),
-            DataType::Date | DataType::Timestamp | DataType::DateTime,
-        ) => json_of_text(text_of(value).unwrap_or_default(), column)?,
-        (Value::Bytes(bytes), DataType::Uuid) if bytes.len() == 16 => {
-            let bytes = bytes.as_slice().try_into().expect("the length was checked");
-            json_of(&Value::Uuid(bytes))
-        }
-        (Value::Bytes(bytes), column) if column != DataType::Bytes => {
-            let text = String::from_utf8(bytes.clone());
-            Json::String(text.map_err(|_| format!("bytes that are no text are no {column}"))?)
-        }
-        (Value::Text(text), DataType::Bytes) => {
-            parameter_of(&Value::Bytes(text.clone().into_bytes()))
-        }
-        (Value::Float(number), DataType::Double) => json_of(&Value::Double(f64::from(*number))),
-        (
-            Value::Float(_) | Value::Double(_) | Value::Decimal(_),
-            DataType::SmallInt | DataType::Int | DataType::BigInt,
-        ) => integer_of(value).map_or_else(|| parameter_of(value), Json::from),
-        (
-            Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) | Value::Decimal(_),
-            DataType::Float | DataType::Double,
-        )
-        | (Value::Double(_), DataType::Float)
-            if !is_kept(value, column) =>
-        {
-            let shown = text_of(value).unwrap_or_default();
-            return Err(format!("a {column} does not hold {shown} exactly"));
-        }
-        _ => parameter_of(value),
-    })
-}
-
-/// A number without a fraction, if a BIGINT holds it.
-fn integer_of(value: &Value) -> Option<i64> {
-    let integer = match value {
-        Value::Float(number) if number.fract() == 0.0 => *number as i128,
-        Value::Double(number) if number.fract() == 0.0 => *number as i128,
-        Value::Decimal(number) => {
-            let whole = number.rescale(Decimal::PRECISION_MAX, 0).ok()?;
-            whole.unscaled()
-        }
-        _ => return None,
-    };
-    i64::try_from(integer).ok()
-}
-
-/// Whether a FLOAT or DOUBLE gives a number back: by its exact value, or by the digits that it shows, since none is
-/// exactly 0.1.
-fn is_kept(value: &Value, column: DataType) -> bool {
-    let (Some(own), Ok(float)) = (value.data_type(), value_from_cell(&json_of(value), column))
-    else {
-        return false;
-    };
-    let integer = integer_of(&float).map(|integer| integer.to_string());
-    let mut forms = integer.into_iter().chain(text_of(&float));
-    forms.any(|text| value_from_cell(&Json::String(text), own).is_ok_and(|back| back == *value))
+        Value::Time(micros) => is_mistakable(*micros, DataType::Time),
+        Value::Date(days) => is_mistakable(i64::from(*days), DataType::Date),
+        _ => false,
+    }
 }
 
 /// A time in ISO 8601, within the years that this has.
-fn time_text(value: &Value) -> Option<String> {
+pub fn time_text(value: &Value) -> Option<String> {
     match value {
         Value::Timestamp(micros) => date_time(*micros),
         Value::DateTime(micros) => date_time(*micros).map(|text| text + "Z"),
@@ -330,7 +269,10 @@ pub fn text_of(value: &Value) -> Option<String> {
         // With a sign, which tells it from a date without hyphens.
         Value::Date(days) => time_text(value).unwrap_or_else(|| format!("{days:+}")),
         Value::Timestamp(micros) | Value::DateTime(micros) | Value::Time(micros) => {
-            time_text(value).unwrap_or_else(|| micros.to_string())
+            time_text(value).unwrap_or_else(|| match has_mistakable_number(value) {
+                true => format!("{micros:+}"),
+                false => micros.to_string(),
+            })
         }
         other => {
             let mut bytes = Vec::new();
@@ -347,160 +289,18 @@ fn has_four_digits(year: i32) -> bool {
 
 fn date_time(micros: i64) -> Option<String> {
     let time = DateTime::from_timestamp_micros(micros)?;
-    let text = || time.naive_utc().format("%Y-%m-%dT%H:%M:%S%.f").to_string();
+    let text = || format!("{}T{}", time.date_naive(), time.time());
     has_four_digits(time.year()).then(text)
 }
 
 fn date(days: i32) -> Option<String> {
     let epoch = NaiveDate::from_ymd_opt(1970, 1, 1)?;
     let date = epoch.checked_add_signed(TimeDelta::try_days(i64::from(days))?)?;
-    has_four_digits(date.year()).then(|| date.format("%Y-%m-%d").to_string())
+    has_four_digits(date.year()).then(|| date.to_string())
 }
 
 fn time(micros: i64) -> Option<String> {
     let midnight = NaiveTime::MIN;
     let (time, overflow) = midnight.overflowing_add_signed(TimeDelta::microseconds(micros));
-    (overflow == 0).then(|| time.format("%H:%M:%S%.f").to_string())
-}
-
-/// A parameter from the text of a field, or why it is none. Texts of times are read by the server.
-pub fn json_of_text(text: String, data_type: DataType) -> Result<Json, String> {
-    match data_type {
-        DataType::Text => return Ok(Json::String(text)),
-        DataType::Timestamp | DataType::DateTime | DataType::Date if is_bare_date(&text) => {
-            return Err(format!(
-                "'{text}' may be a date without hyphens: +{text} is the number, ISO 8601 the date"
-            ));
-        }
-        DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time => {
-            return Ok(match text.parse::<i64>() {
-                Ok(number) => Json::from(number),
-                Err(_) => Json::String(text),
-            });
-        }
-        DataType::Boolean => {
-            return match text.to_ascii_lowercase().as_str() {
-                "true" | "t" | "1" => Ok(Json::Bool(true)),
-                "false" | "f" | "0" => Ok(Json::Bool(false)),
-                _ => Err(format!("'{text}' is not a valid BOOLEAN")),
-            };
-        }
-        _ => {}
-    }
-    let cell = Json::String(text);
-    match value_from_cell(&cell, data_type) {
-        Ok(_) => Ok(cell),
-        Err(error) => Err(error.to_string()),
-    }
-}
-
-/// `20240131` and `20240131235959`, which many programs write.
-fn is_bare_date(text: &str) -> bool {
-    let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
-    is_number
-        && matches!(text.len(), 8 | 14)
-        && NaiveDate::parse_from_str(&text[..8], "%Y%m%d").is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use kalam_link::json;
-
-    use super::*;
-
-    #[test]
-    fn digits_that_may_be_a_date_are_refused_as_a_number() {
-        let check = |text: &str, data_type, expected: Option<Json>| {
-            let found = json_of_text(text.to_owned(), data_type);
-            assert_eq!(found.ok(), expected, "{text}");
-        };
-        check("20240131", DataType::Date, None);
-        check("20240131", DataType::Timestamp, None);
-        check("20240131235959", DataType::DateTime, None);
-        check("+20240131", DataType::Date, Some(json!(20_240_131)));
-        check("20249999", DataType::Date, Some(json!(20_249_999)));
-        check("2024-01-31", DataType::Date, Some(json!("2024-01-31")));
-        check(
-            "1706659200000000",
-            DataType::Timestamp,
-            Some(json!(1_706_659_200_000_000_i64)),
-        );
-        let written = text_of(&Value::Date(20_240_131)).unwrap();
-        assert_eq!(written, "+20240131", "what is exported can be imported");
-    }
-
-    #[test]
-    fn a_value_means_the_same_in_a_column_of_another_type() {
-        let check = |value: Value, column, expected: Option<Json>| {
-            assert_eq!(parameter_for(&value, column).ok(), expected, "{value:?}");
-        };
-        check(Value::Date(1), DataType::Date, Some(json!(1)));
-        check(
-            Value::Date(1),
-            DataType::Timestamp,
-            Some(json!("1970-01-02")),
-        );
-        check(Value::Date(i32::MAX), DataType::Timestamp, None);
-        check(Value::Timestamp(1), DataType::DateTime, Some(json!(1)));
-        check(
-            Value::Time(1_000_000),
-            DataType::BigInt,
-            Some(json!("00:00:01")),
-        );
-        check(
-            Value::Bytes(b"a".to_vec()),
-            DataType::Text,
-            Some(json!("a")),
-        );
-        check(Value::Bytes(vec![255]), DataType::Text, None);
-        check(
-            Value::Text("a".into()),
-            DataType::Bytes,
-            Some(json!("YQ==")),
-        );
-        check(Value::Float(0.5), DataType::Double, Some(json!(0.5)));
-        check(Value::Int(20_240_131), DataType::Date, None);
-        check(Value::Int(19_000), DataType::Date, Some(json!(19_000)));
-        check(
-            Value::Bytes(vec![0xab; 16]),
-            DataType::Uuid,
-            Some(json!("abababab-abab-abab-abab-abababababab")),
-        );
-    }
-
-    #[test]
-    fn a_number_takes_another_type_only_if_it_can_be_converted_back() {
-        let check = |value: Value, column, expected: Option<Json>| {
-            let found = parameter_for(&value, column);
-            assert_eq!(found.ok(), expected, "{value:?} as {column}");
-        };
-        let decimal = |text: &str| Value::Decimal(text.parse().unwrap());
-        let (exact, rounded): (i64, i64) = (1 << 60, (1 << 53) + 1);
-        check(
-            Value::BigInt(exact),
-            DataType::Double,
-            Some(json!(exact.to_string())),
-        );
-        check(Value::BigInt(rounded), DataType::Double, None);
-        check(Value::BigInt(i64::MAX), DataType::Double, None);
-        check(
-            Value::Int(16_777_216),
-            DataType::Float,
-            Some(json!(16_777_216)),
-        );
-        check(Value::Int(16_777_217), DataType::Float, None);
-        check(Value::Double(16_777_217.0), DataType::Float, None);
-        check(Value::Double(0.1), DataType::Float, Some(json!(0.1)));
-        check(Value::Double(0.123_456_789), DataType::Float, None);
-        check(Value::Double(f64::NAN), DataType::Float, Some(json!("NaN")));
-        check(decimal("0.10"), DataType::Double, Some(json!("0.10")));
-        check(decimal("9007199254740993.00"), DataType::Double, None);
-        check(decimal("12345678901234567.89"), DataType::Double, None);
-        check(Value::Double(5.0), DataType::Int, Some(json!(5)));
-        check(Value::Float(-5.0), DataType::SmallInt, Some(json!(-5)));
-        check(decimal("5.00"), DataType::BigInt, Some(json!(5)));
-        // The server refuses these.
-        check(Value::Double(5.5), DataType::Int, Some(json!(5.5)));
-        check(Value::Double(1e300), DataType::BigInt, Some(json!(1e300)));
-    }
+    (overflow == 0).then(|| time.to_string())
 }

@@ -4,13 +4,14 @@ use std::iter::Peekable;
 use std::path::PathBuf;
 use std::str::CharIndices;
 
-use clap::ValueEnum as _;
+use clap::ValueEnum;
 use kalam_link::Client;
 
 use super::error::Error;
 use super::export::{self, export};
 use super::files::{self, CsvOptions, Format};
 use super::import::{self, import};
+use super::options::{ForColumn, ReadOptions};
 use super::{Report, table};
 
 /// What the text asks for.
@@ -46,10 +47,16 @@ fn parse(text: &str) -> Result<Order, Error> {
             let Subject::Table(table) = subject else {
                 return Err(problem("a query has no place for rows"));
             };
+            if !options.create && !options.key.is_empty() {
+                return Err(problem("`key` belongs to `create`"));
+            }
             let mut args = import::Args::new(file, table);
             args.columns = columns;
             args.format = options.format;
             args.csv = options.csv;
+            args.reading = options.reading;
+            args.create = options.create;
+            args.key = options.key;
             args.resume = options.resume;
             args.rejects = options.rejects;
             Ok(Order::Import(Box::new(args)))
@@ -57,6 +64,14 @@ fn parse(text: &str) -> Result<Order, Error> {
         "to" => {
             if options.resume || options.rejects.is_some() {
                 return Err(problem("resume and rejects belong to an import"));
+            }
+            if options.create
+                || !options.key.is_empty()
+                || options.reading != ReadOptions::default()
+            {
+                return Err(problem(
+                    "an export takes only format, header, delimiter, null and excel",
+                ));
             }
             let (table, query) = match subject {
                 Subject::Query(query) if columns.is_empty() => (None, Some(query)),
@@ -115,6 +130,9 @@ enum Subject {
 struct Options {
     format: Option<Format>,
     csv: CsvOptions,
+    reading: ReadOptions,
+    create: bool,
+    key: Vec<String>,
     resume: bool,
     rejects: Option<PathBuf>,
 }
@@ -136,6 +154,8 @@ impl Options {
         };
         while !inner.is_at_end() {
             let name = inner.word()?.to_ascii_lowercase();
+            // Hints name options as the command line has them.
+            let name = name.trim_start_matches('-').replace('-', "_");
             let value = if inner.is_at_end() || inner.next_is(',') {
                 None
             } else {
@@ -161,14 +181,32 @@ impl Options {
                 self.format = Some(format);
             }
             "header" => self.csv.no_header = !flag(name, value.as_deref())?,
-            "delimiter" => self.csv.delimiter = files::delimiter(&needed()?)?,
+            "delimiter" => self.csv.delimiter = Some(files::delimiter(&needed()?)?),
             "null" => self.csv.null = needed()?,
+            "excel" => self.csv.excel = flag(name, value.as_deref())?,
+            "encoding" => self.reading.encoding = Some(needed()?),
+            "sheet" => self.reading.sheet = Some(needed()?),
+            "skip_lines" => {
+                let lines = needed()?
+                    .parse()
+                    .map_err(|_| problem("`skip_lines` is a number"))?;
+                self.reading.skip_lines = Some(lines);
+            }
+            "decimal" => self.reading.decimal.extend(parsed(&needed()?)?),
+            "date_order" => self.reading.date_order.extend(parsed(&needed()?)?),
+            "time_unit" => self.reading.time_unit.extend(parsed(&needed()?)?),
+            "create" => self.create = flag(name, value.as_deref())?,
+            "key" => self.key.extend(list(&needed()?).map(str::to_owned)),
             "resume" => self.resume = flag(name, value.as_deref())?,
             "rejects" => self.rejects = Some(PathBuf::from(needed()?)),
             _ => return Err(problem(&format!("there is no option `{name}`"))),
         }
         Ok(())
     }
+}
+
+fn parsed<T: ValueEnum>(text: &str) -> Result<Vec<ForColumn<T>>, Error> {
+    list(text).map(str::parse).collect()
 }
 
 fn flag(name: &str, value: Option<&str>) -> Result<bool, Error> {
@@ -319,7 +357,8 @@ mod tests {
         assert_eq!(args.format, Some(Format::Csv));
         let csv = CsvOptions {
             no_header: true,
-            delimiter: ';',
+            delimiter: Some(';'),
+            excel: false,
             null: "NULL".to_owned(),
         };
         assert_eq!(args.csv, csv);
@@ -379,6 +418,9 @@ mod tests {
             ("a.b to x (header maybe)", "`maybe`"),
             ("(SELECT 1) from x", "query"),
             ("a.b to x (resume)", "resume"),
+            ("a.b to x (sheet one)", "an export takes only"),
+            ("a.b from x (key id)", "`create`"),
+            ("a.b from x (date_order dym)", "`dmy`, `mdy`, `ymd`"),
         ] {
             let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(part), "{text}: {error}");

@@ -1,20 +1,18 @@
-//! CSV as RFC 4180 has it. Whether a field was quoted is kept, since an empty field without quotes is NULL.
+//! CSV as RFC 4180 has it. Whether a field was quoted is kept, since an empty field without quotes is NULL; the crate
+//! `csv` does not tell.
 
-use std::io::{self, BufRead};
+use std::borrow::Cow;
+use std::io::BufRead;
 
 use super::error::Error;
+use super::lines::{Lines, RECORD_BYTES_MAX, Record};
 
-// More than any request may have: only a quote that is not closed makes such a record.
-pub const RECORD_BYTES_MAX: usize = 16 << 20;
-
-/// Cuts an input into records.
-pub struct Reader<R> {
-    input: R,
-    name: String,
-    delimiter: u8,
-    /// Lines read so far.
-    lines: u64,
-    record: Vec<u8>,
+/// What stands between fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dialect {
+    pub delimiter: u8,
+    /// Spaces before a field are no part of it.
+    pub is_padded: bool,
 }
 
 /// Where in a record the next byte stands.
@@ -27,72 +25,52 @@ enum At {
 }
 
 impl At {
-    fn after(self, byte: u8, delimiter: u8) -> Self {
+    fn after(self, byte: u8, dialect: Dialect) -> Self {
         match (self, byte) {
             (Self::Quoted, b'"') => Self::QuoteInQuoted,
             (Self::Quoted, _) => Self::Quoted,
             (Self::FieldStart | Self::QuoteInQuoted, b'"') => Self::Quoted,
-            (_, byte) if byte == delimiter => Self::FieldStart,
+            (Self::FieldStart, b' ') if dialect.is_padded => Self::FieldStart,
+            (_, byte) if byte == dialect.delimiter => Self::FieldStart,
             _ => Self::Unquoted,
         }
     }
 }
 
-impl<R: BufRead> Reader<R> {
-    pub fn new(input: R, name: String, delimiter: u8) -> Self {
-        Self {
-            input,
-            name,
-            delimiter,
-            lines: 0,
-            record: Vec::new(),
+/// The lines up to the next line end outside quotes.
+pub fn next_record(
+    lines: &mut Lines<impl BufRead>,
+    dialect: Dialect,
+) -> Result<Option<Record>, Error> {
+    let line = lines.count + 1;
+    let mut bytes = Vec::new();
+    let mut at = At::FieldStart;
+    loop {
+        let scanned = bytes.len();
+        if !lines.append_to(&mut bytes)? {
+            return match at {
+                At::Quoted => Err(Error::OpenQuote { line }),
+                _ => Ok(None),
+            };
         }
-    }
-
-    /// The next record without its line break, and the line on which it begins.
-    pub fn next(&mut self) -> Result<Option<(u64, &[u8])>, Error> {
-        self.record.clear();
-        let line = self.lines + 1;
-        let mut at = At::FieldStart;
-        loop {
-            let scanned = self.record.len();
-            let limit = (RECORD_BYTES_MAX - scanned) as u64 + 1;
-            let read = io::Read::take(&mut self.input, limit).read_until(b'\n', &mut self.record);
-            let read = read.map_err(|source| Error::Read {
-                name: self.name.clone(),
-                source,
-            })?;
-            if read == 0 {
-                return match (scanned, at) {
-                    (0, _) => Ok(None),
-                    (_, At::Quoted) => Err(Error::OpenQuote { line }),
-                    _ => Ok(Some((line, &self.record))),
-                };
-            }
-            if self.record.len() > RECORD_BYTES_MAX {
-                let bytes_max = RECORD_BYTES_MAX;
-                return Err(Error::RecordTooLong { line, bytes_max });
-            }
-            self.lines += 1;
-            if self.lines == 1 && self.record.starts_with(b"\xef\xbb\xbf") {
-                self.record.drain(..3);
-            }
-            let scanned = scanned.min(self.record.len());
-            at = self.record[scanned..]
-                .iter()
-                .fold(at, |at, byte| at.after(*byte, self.delimiter));
-            if at != At::Quoted && self.record.ends_with(b"\n") {
-                let ends = if self.record.ends_with(b"\r\n") { 2 } else { 1 };
-                let end = self.record.len() - ends;
-                return Ok(Some((line, &self.record[..end])));
-            }
+        if bytes.len() > RECORD_BYTES_MAX {
+            let bytes_max = RECORD_BYTES_MAX;
+            return Err(Error::RecordTooLong { line, bytes_max });
+        }
+        let added = &bytes[scanned..];
+        if added.contains(&b'"') {
+            at = added.iter().fold(at, |at, byte| at.after(*byte, dialect));
+        }
+        if at != At::Quoted {
+            lines.strip_end(&mut bytes);
+            return Ok(Some(Record { line, bytes }));
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Field {
-    pub text: String,
+pub struct Field<'a> {
+    pub text: Cow<'a, str>,
     pub quoted: bool,
 }
 
@@ -103,50 +81,53 @@ pub enum Malformed {
     QuoteInside { field: usize },
     #[error("field {field} goes on after its closing quote")]
     AfterQuote { field: usize },
-    #[error("it is not text in UTF-8")]
-    NotText,
 }
 
 /// Cuts a record into fields.
-pub fn fields(record: &[u8], delimiter: u8) -> Result<Vec<Field>, Malformed> {
-    let text = std::str::from_utf8(record).map_err(|_| Malformed::NotText)?;
-    let mut fields = Vec::new();
-    let mut rest = text;
-    loop {
-        let number = fields.len() + 1;
-        let (field, after) = match rest.strip_prefix('"') {
-            Some(inner) => quoted(inner, delimiter, number)?,
-            None => unquoted(rest, delimiter, number)?,
+pub fn fields(
+    record: &str,
+    dialect: Dialect,
+) -> impl Iterator<Item = Result<Field<'_>, Malformed>> {
+    let mut rest = Some(record);
+    (1..).map_while(move |number| {
+        let text = match dialect.is_padded {
+            true => rest.take()?.trim_start_matches(' '),
+            false => rest.take()?,
         };
-        fields.push(field);
-        match after {
-            Some(after) => rest = after,
-            None => return Ok(fields),
-        }
-    }
+        let cut = match text.strip_prefix('"') {
+            Some(inner) => quoted(inner, dialect.delimiter, number),
+            None => unquoted(text, dialect.delimiter, number),
+        };
+        Some(cut.map(|(field, after)| {
+            rest = after;
+            field
+        }))
+    })
 }
 
-fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<(Field, Option<&str>), Malformed> {
-    let (text, after) = match text.split_once(char::from(delimiter)) {
-        Some((text, after)) => (text, Some(after)),
+/// A field, and what follows its delimiter.
+type Cut<'a> = (Field<'a>, Option<&'a str>);
+
+fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malformed> {
+    // Most programs that write tabs know no quoting.
+    let is_special = |byte: u8| byte == delimiter || (byte == b'"' && delimiter != b'\t');
+    let (text, after) = match text.bytes().position(is_special) {
+        Some(at) if text.as_bytes()[at] == b'"' => return Err(Malformed::QuoteInside { field }),
+        Some(at) => (&text[..at], Some(&text[at + 1..])),
         None => (text, None),
     };
-    if text.contains('"') {
-        return Err(Malformed::QuoteInside { field });
-    }
-    let quoted = false;
-    let text = text.to_owned();
+    let (text, quoted) = (Cow::Borrowed(text), false);
     Ok((Field { text, quoted }, after))
 }
 
 /// `text` begins after the opening quote.
-fn quoted(text: &str, delimiter: u8, field: usize) -> Result<(Field, Option<&str>), Malformed> {
-    let mut value = String::new();
+fn quoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malformed> {
+    let mut value = Cow::Borrowed("");
     let mut rest = text;
     loop {
-        // The reader gives no record with an open quote.
+        // No record has an open quote.
         let (part, after) = rest.split_once('"').unwrap_or((rest, ""));
-        value.push_str(part);
+        value += part;
         let Some(more) = after.strip_prefix('"') else {
             let quoted = true;
             let field_read = Field {
@@ -159,7 +140,7 @@ fn quoted(text: &str, delimiter: u8, field: usize) -> Result<(Field, Option<&str
                 None => Err(Malformed::AfterQuote { field }),
             };
         };
-        value.push('"');
+        value.to_mut().push('"');
         rest = more;
     }
 }
@@ -175,8 +156,12 @@ pub fn append_field(field: Option<&str>, null: &str, delimiter: u8, out: &mut Ve
     let is_marked = text.starts_with('\u{feff}');
     if text != null && !text.is_empty() && !is_marked && !text.bytes().any(is_special) {
         out.extend_from_slice(text.as_bytes());
-        return;
+    } else {
+        append_quoted(text, out);
     }
+}
+
+pub fn append_quoted(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     for byte in text.bytes() {
         if byte == b'"' {
@@ -190,13 +175,29 @@ pub fn append_field(field: Option<&str>, null: &str, delimiter: u8, out: &mut Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transfer::lines::LineEnd;
+
+    const COMMAS: Dialect = Dialect {
+        delimiter: b',',
+        is_padded: false,
+    };
+
+    fn lines(text: &str) -> Lines<&[u8]> {
+        Lines::new(text.as_bytes(), String::new(), LineEnd::of(text.as_bytes()))
+    }
+
+    fn cut(text: &str) -> Result<Vec<Field<'_>>, Malformed> {
+        fields(text, COMMAS).collect()
+    }
 
     fn records(text: &str) -> Vec<(u64, Vec<(String, bool)>)> {
-        let mut reader = Reader::new(text.as_bytes(), String::new(), b',');
+        let mut lines = lines(text);
         let mut all = Vec::new();
-        while let Some((line, record)) = reader.next().unwrap() {
-            let fields = fields(record, b',').unwrap();
-            let fields = fields.into_iter().map(|field| (field.text, field.quoted));
+        while let Some(Record { line, bytes }) = next_record(&mut lines, COMMAS).unwrap() {
+            let fields = cut(str::from_utf8(&bytes).unwrap()).unwrap();
+            let fields = fields
+                .into_iter()
+                .map(|field| (field.text.into_owned(), field.quoted));
             all.push((line, fields.collect()));
         }
         all
@@ -213,7 +214,7 @@ mod tests {
     #[test]
     fn records_have_the_line_they_begin_on() {
         assert_eq!(
-            records("\u{feff}a,b\r\n\"x\ny\",\"\"\n1,\n\"q\"\"q\",🦀"),
+            records("a,b\r\n\"x\ny\",\"\"\n1,\n\"q\"\"q\",🦀"),
             [
                 (1, vec![plain("a"), plain("b")]),
                 (2, vec![in_quotes("x\ny"), in_quotes("")]),
@@ -230,14 +231,25 @@ mod tests {
     }
 
     #[test]
+    fn a_carriage_return_alone_ends_lines_only_if_it_ends_the_first() {
+        assert_eq!(records("a\nb\rc\n")[1], (2, vec![plain("b\rc")]));
+        assert_eq!(
+            records("a\r\"b\rc\"\r\nd\r")[1..],
+            [(2, vec![in_quotes("b\rc")]), (4, vec![plain("d")])]
+        );
+    }
+
+    #[test]
     fn a_malformed_record_says_where() {
-        let of = |text: &str| fields(text.as_bytes(), b',').unwrap_err();
+        let of = |text: &str| cut(text).unwrap_err();
         assert_eq!(of("a,5\" disk"), Malformed::QuoteInside { field: 2 });
         assert_eq!(of("\"a\"b,c"), Malformed::AfterQuote { field: 1 });
-        assert_eq!(fields(b"\xff", b','), Err(Malformed::NotText));
-        let mut reader = Reader::new("a\n\"b\nc".as_bytes(), String::new(), b',');
-        assert!(reader.next().unwrap().is_some());
-        assert!(matches!(reader.next(), Err(Error::OpenQuote { line: 2 })));
+        let mut lines = lines("a\n\"b\nc");
+        assert!(next_record(&mut lines, COMMAS).unwrap().is_some());
+        assert!(matches!(
+            next_record(&mut lines, COMMAS),
+            Err(Error::OpenQuote { line: 2 })
+        ));
     }
 
     #[test]
@@ -258,10 +270,10 @@ mod tests {
                 }
                 append_field(*cell, null, b',', &mut out);
             }
-            let read = fields(&out, b',').unwrap();
+            let read = cut(str::from_utf8(&out).unwrap()).unwrap();
             let read: Vec<_> = read
                 .iter()
-                .map(|field| (field.quoted || field.text != null).then_some(field.text.as_str()))
+                .map(|field| (field.quoted || field.text != null).then_some(&*field.text))
                 .collect();
             assert_eq!(read, cells);
         }

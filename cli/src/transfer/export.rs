@@ -24,6 +24,7 @@ const EXIT_INTERRUPTED: u8 = 130;
 const EXAMPLES: &str = "\
 Examples:
   kalam export chat.messages --to messages.csv
+  kalam export chat.messages --to messages.csv --excel
   kalam export chat.messages --to messages.parquet
   kalam export --query 'SELECT id, content FROM chat.messages ORDER BY id' --format ndjson
 
@@ -77,10 +78,7 @@ pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate:
 pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
     let place = Place::new(args.to.clone());
-    let format = match place {
-        Place::Standard => args.format.unwrap_or(Format::Csv),
-        Place::File(_) => place.format(args.format)?,
-    };
+    let format = format_of(&args, &place)?;
     let sql = match (&args.query, &args.table) {
         (Some(query), _) => query.clone(),
         (None, Some(table)) => format!("SELECT * FROM {}", table_name(None, table)?),
@@ -141,6 +139,17 @@ pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     }
     bar.finish_and_clear();
     Ok(report(&place, rows, started, End::Whole))
+}
+
+fn format_of(args: &Args, place: &Place) -> Result<Format, Error> {
+    let format = match place {
+        Place::Standard => args.format.unwrap_or(Format::Csv),
+        Place::File(_) => place.format(args.format)?,
+    };
+    match format {
+        Format::Xlsx => Err(Error::WorkbookExport),
+        _ => args.csv.check(format).map(|()| format),
+    }
 }
 
 /// The sink, which is made when the columns are known.

@@ -1,35 +1,43 @@
 //! `kalam import`: a file into a table, batch by batch. Ends early without losing count: the state file says what is in.
 
+mod begin;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::stream::{self, Stream, StreamExt as _};
 use indicatif::ProgressBar;
 use kalam_link::Client;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::batches::{Batch, PARAMETERS_MAX, Writer, cut};
+use self::begin::{Begun, begin};
+use super::batches::{Batch, Writer, cut};
 use super::error::Error;
 use super::files::{CsvOptions, Format, Place};
-use super::progress::{Progress, bar};
+use super::notes::Notes;
+use super::options::ReadOptions;
+use super::progress::{Progress, bar, style};
+use super::reader::{Input, Watch};
 use super::source::Source;
-use super::state::{self, Input, Plan, State, now_ms};
-use super::table::{OnConflict, Table};
+use super::state::State;
+use super::table::OnConflict;
 use super::{Direction, End, Report};
 use crate::args::Connection;
+use crate::output::counted;
 
 const EXIT_REFUSED: u8 = 1;
 /// 128 + SIGINT.
 const EXIT_INTERRUPTED: u8 = 130;
-// How long a server remembers request ids unless its settings say otherwise.
-const REQUEST_HOURS: u64 = 24;
 
 const EXAMPLES: &str = "\
 Examples:
   kalam import messages.csv --into chat.messages
+  kalam import orders.xlsx --into shop.orders --create --key order_id
+  kalam import orders.csv.gz --into shop.orders --date-order dmy --null n/a
   kalam import - --into chat.messages --format ndjson < messages.ndjson
   kalam import messages.csv --into chat.messages --rejects refused.ndjson
   kalam import messages.csv --into chat.messages --resume
@@ -56,8 +64,16 @@ pub struct Args {
     /// The columns to fill [default: those of the header, else all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub columns: Vec<String>,
+    /// Make the table from the file, and show the statement
+    #[arg(long)]
+    pub create: bool,
+    /// The primary key of that table [default: a new column that numbers the rows]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "create")]
+    pub key: Vec<String>,
     #[command(flatten)]
     pub csv: CsvOptions,
+    #[command(flatten)]
+    pub reading: ReadOptions,
     #[command(flatten)]
     pub sending: Sending,
     /// Keep refused rows in a file, a JSON object a line
@@ -108,7 +124,10 @@ impl Args {
             namespace: None,
             format: None,
             columns: Vec::new(),
+            create: false,
+            key: Vec::new(),
             csv: CsvOptions::default(),
+            reading: ReadOptions::default(),
             sending: Sending::default(),
             rejects: None,
             max_rejects: None,
@@ -135,169 +154,140 @@ pub async fn run(
 /// Imports until the input ends, Ctrl-C is pressed, or it cannot go on.
 pub async fn import(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
-    let place = input_of(&args)?;
-    let format = place.format(args.format)?;
-    let table = Table::load(client, args.namespace.as_deref(), &args.into).await?;
-    let source = Source::open(&place, format, &args.csv, &args.columns, &table)?;
-    let conflict_clause = table.conflict_clause(&source.columns, args.sending.on_conflict)?;
-    let (mut state, path) = begin(&args, &place, format, &source, &table)?;
-    state.ids_forgotten |= args.resume && are_ids_forgotten(&state, client).await;
-    let unit = match format {
-        Format::Parquet => "rows",
-        Format::Csv | Format::Ndjson => "bytes",
+    let input = input_of(&args)?;
+    let watch = Arc::clone(&input.watch);
+    let mut interrupts = signal(SignalKind::interrupt()).map_err(Error::Interrupts)?;
+    let bar = bar(None, "rows");
+    let outcome = tokio::select! {
+        begun = begin(&args, input, client, &bar) => begun.map(Some),
+        _ = interrupts.recv() => Ok(None),
     };
-    let bar = bar(source.length, unit);
-    let (batches, rows_before, ids_forgotten) = (state.batches, state.rows, state.ids_forgotten);
-    let plan = state.plan.clone();
-    let progress = Progress::begin(state, path.clone(), args.rejects.as_deref(), bar.clone())?;
-    let progress = Arc::new(Mutex::new(progress));
-    let writer = Writer {
-        client: client.clone(),
-        columns: source.columns.clone(),
-        conflict_clause,
-        table,
-        ids_forgotten,
-        progress: Arc::clone(&progress),
+    let report = match outcome {
+        Ok(Some(begun)) => send(&args, begun, client, &bar, &mut interrupts).await,
+        Ok(None) => Ok(Report {
+            end: End::Interrupted { resumable: false },
+            ..Report::default()
+        }),
+        Err(error) => Err(error),
     };
-    let run = Run {
-        writer,
-        in_flight: args.sending.in_flight as usize,
-        max_rejects: args.max_rejects,
-        position: Arc::clone(&source.read),
-        bar,
-        rows_before,
-        started,
-    };
-    let (sender, receiver) = mpsc::channel(run.in_flight);
-    let reader = read(source, plan.batch_rows, batches, sender);
-    let driven = run.drive(receiver, reader).await;
-    run.bar.finish_and_clear();
-    let mut progress = lock(&progress);
-    let end = match driven {
-        Ok(true) => {
-            progress.end()?;
-            End::Whole
-        }
-        Ok(false) => {
-            progress.save()?;
-            End::Interrupted {
-                resumable: path.is_some(),
-            }
-        }
-        Err(error) => {
-            progress.save()?;
-            return Err(error);
-        }
-    };
-    let state = &progress.state;
+    watch.is_abandoned.store(true, Ordering::Relaxed);
+    bar.finish_and_clear();
     Ok(Report {
         direction: Direction::Import,
         to: args.into,
-        rows: state.rows,
-        rows_of_this_run: state.rows - rows_before,
-        refused: state.refused,
-        skipped: state.skipped,
-        last_line: state.last_line,
         took: started.elapsed(),
-        end,
+        ..report?
     })
 }
 
-/// Where the rows come from. Those that are refused must not overwrite it.
-fn input_of(args: &Args) -> Result<Place, Error> {
-    let place = Place::new(args.file.clone());
-    match &args.rejects {
-        Some(path) if place.reads(path) => Err(Error::RejectsAreInput { path: path.clone() }),
-        _ => Ok(place),
+/// The report has the counts and the end.
+async fn send(
+    args: &Args,
+    begun: Begun,
+    client: &Client,
+    bar: &ProgressBar,
+    interrupts: &mut Signal,
+) -> Result<Report, Error> {
+    let Begun {
+        source,
+        table,
+        state,
+        state_path,
+    } = begun;
+    show_length(bar, &source);
+    let has_state_file = state_path.is_some();
+    let progress = Progress::begin(
+        state.clone(),
+        state_path,
+        args.rejects.as_deref(),
+        bar.clone(),
+    )?;
+    let run = Run {
+        writer: Writer {
+            client: client.clone(),
+            on_conflict: args.sending.on_conflict,
+            table,
+            ids_forgotten: state.ids_forgotten,
+            progress: Arc::new(Mutex::new(progress)),
+        },
+        in_flight: args.sending.in_flight as usize,
+        max_rejects: args.max_rejects,
+        watch: Arc::clone(&source.input.watch),
+        bar: bar.clone(),
+        rows_before: state.rows,
+        started: Instant::now(),
+    };
+    let (sender, receiver) = mpsc::channel(run.in_flight);
+    let driven = run
+        .drive(receiver, read(source, state, sender), interrupts)
+        .await;
+    let mut progress = lock(&run.writer.progress);
+    let may_have_stored = args.resume || progress.possible_writes > 0;
+    match driven {
+        Ok(false) | Err(_) if may_have_stored => progress.save()?,
+        _ => progress.end()?,
     }
+    let state = &progress.state;
+    if driven.is_err() && state.rows > 0 {
+        let (rows, line) = (counted(state.rows, "row"), state.last_line);
+        Notes::new(bar.clone()).note(format_args!(
+            "imported {rows} before the error, up to line {line}"
+        ));
+    }
+    let resumable = has_state_file && may_have_stored;
+    Ok(Report {
+        rows: state.rows,
+        rows_of_this_run: state.rows - run.rows_before,
+        refused: state.refused,
+        skipped: state.skipped,
+        last_line: state.last_line,
+        end: if driven? {
+            End::Whole
+        } else {
+            End::Interrupted { resumable }
+        },
+        ..Report::default()
+    })
+}
+
+fn show_length(bar: &ProgressBar, source: &Source) {
+    let unit = match source.input.format {
+        Format::Parquet | Format::Xlsx => "rows",
+        Format::Csv | Format::Tsv | Format::Ndjson | Format::Json => "bytes",
+    };
+    bar.set_style(style(source.outline.length, unit));
+    bar.set_length(source.outline.length.unwrap_or(0));
+}
+
+/// Where the rows come from. Those that are refused must not overwrite it.
+fn input_of(args: &Args) -> Result<Input, Error> {
+    let place = Place::new(args.file.clone());
+    if let Some(path) = args.rejects.as_ref().filter(|path| place.reads(path)) {
+        return Err(Error::RejectsAreInput { path: path.clone() });
+    }
+    Ok(Input {
+        format: place.input_format(args.format)?,
+        place,
+        columns: args.columns.clone(),
+        csv: args.csv.clone(),
+        options: args.reading.clone(),
+        watch: Arc::default(),
+    })
 }
 
 fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
     progress.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The state to begin with: a new one, or that of the run that is resumed.
-fn begin(
-    args: &Args,
-    place: &Place,
-    format: Format,
-    source: &Source,
-    table: &Table,
-) -> Result<(State, Option<PathBuf>), Error> {
-    let input = Input::of(place)?;
-    let path = match (place, &input) {
-        (Place::File(file), Some(_)) => {
-            let beside = || state::path_beside(file);
-            Some(args.state.clone().unwrap_or_else(beside))
-        }
-        _ if args.resume || args.state.is_some() => return Err(Error::ResumeFromPipe),
-        _ => None,
-    };
-    let rows_fit = PARAMETERS_MAX / source.columns.len().max(1);
-    let plan = Plan {
-        server: table.server.clone(),
-        user: table.user.clone(),
-        table: table.name.clone(),
-        columns: source
-            .columns
-            .iter()
-            .map(|field| field.name.clone())
-            .collect(),
-        format,
-        csv: args.csv.clone(),
-        batch_rows: (args.sending.batch_rows as usize).min(rows_fit),
-        on_conflict: args.sending.on_conflict,
-        input: input.unwrap_or(Input {
-            bytes: 0,
-            modified_ms: 0,
-        }),
-    };
-    let Some(path) = path else {
-        return Ok((State::new(plan)?, None));
-    };
-    let state = match (State::load(&path)?, args.resume) {
-        (Some(state), true) => {
-            state.check(&plan, &path)?;
-            state
-        }
-        (None, true) => return Err(Error::NothingToResume { state: path }),
-        (Some(state), false) => {
-            return Err(Error::BrokenOffBefore {
-                source_name: place.to_string(),
-                rows: state.rows,
-                line: state.last_line,
-                state: path,
-            });
-        }
-        (None, false) => State::new(plan)?,
-    };
-    Ok((state, Some(path)))
-}
-
-/// Only administrators see the setting; for others the usual one counts.
-async fn are_ids_forgotten(state: &State, client: &Client) -> bool {
-    let sql = "SELECT value FROM system.settings WHERE name = 'retention.request_hours'";
-    let answer = client.query(sql, &[]).await.ok();
-    let cell = answer.and_then(|answer| {
-        let rows = answer.results.into_iter().next()?.rows?;
-        rows.into_iter().next()?.into_iter().next()
-    });
-    let hours = cell.and_then(|cell| cell.as_str()?.parse().ok());
-    let hours: u64 = hours.unwrap_or(REQUEST_HOURS);
-    let age = Duration::from_millis(now_ms().saturating_sub(state.saved_ms));
-    age >= Duration::from_secs(hours.saturating_mul(3600))
-}
-
 /// Reads on a thread of its own, for which nobody waits: it may hang on an input that says nothing more.
 fn read(
     mut source: Source,
-    rows_max: usize,
-    finished: u64,
+    state: State,
     sender: mpsc::Sender<Batch>,
 ) -> oneshot::Receiver<Result<(), Error>> {
     let (done, outcome) = oneshot::channel();
     std::thread::spawn(move || {
-        let outcome = cut(&mut source, rows_max, finished, &sender);
+        let outcome = cut(&mut source, &state, &sender);
         // First the outcome, then the end of the batches: whoever sees that finds the outcome there.
         let _ = done.send(outcome);
         drop(sender);
@@ -309,7 +299,7 @@ struct Run {
     writer: Writer,
     in_flight: usize,
     max_rejects: Option<u64>,
-    position: Arc<AtomicU64>,
+    watch: Arc<Watch>,
     bar: ProgressBar,
     rows_before: u64,
     started: Instant,
@@ -322,24 +312,23 @@ impl Run {
         &self,
         receiver: mpsc::Receiver<Batch>,
         reader: oneshot::Receiver<Result<(), Error>>,
+        interrupts: &mut Signal,
     ) -> Result<bool, Error> {
         let stop = Notify::new();
         let writes = batches(receiver, &stop)
             .map(|batch| self.writer.write(batch))
             .buffer_unordered(self.in_flight);
         tokio::pin!(writes);
-        let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
         let mut interrupted = false;
         let mut failure = None;
         loop {
             let next = tokio::select! {
                 next = writes.next() => next,
-                _ = &mut interrupt => {
+                _ = interrupts.recv() => {
                     if interrupted {
                         return failure.map_or(Ok(false), Err);
                     }
                     interrupted = true;
-                    interrupt.set(tokio::signal::ctrl_c());
                     stop.notify_one();
                     continue;
                 }
@@ -369,7 +358,8 @@ impl Run {
         let seconds = self.started.elapsed().as_secs_f64().max(0.001);
         #[expect(clippy::cast_precision_loss, reason = "shown without decimals")]
         let speed = (state.rows - self.rows_before) as f64 / seconds;
-        self.bar.set_position(self.position.load(Ordering::Relaxed));
+        self.bar
+            .set_position(self.watch.position.load(Ordering::Relaxed));
         self.bar
             .set_message(format!("{} rows, {speed:.0} rows/s,", state.rows));
         match self.max_rejects {

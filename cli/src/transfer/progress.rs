@@ -36,6 +36,8 @@ pub struct Written {
 
 pub struct Progress {
     pub state: State,
+    /// Requests of this run that have written rows, or may have.
+    pub possible_writes: u64,
     /// Finished batches whose predecessors are not.
     ahead: BTreeMap<u64, Written>,
     path: Option<PathBuf>,
@@ -54,6 +56,7 @@ impl Progress {
         let rejects = rejects.map(|path| Rejects::open(path, state.rejects_bytes));
         let mut progress = Self {
             state,
+            possible_writes: 0,
             ahead: BTreeMap::new(),
             path,
             saved: Instant::now(),
@@ -129,7 +132,7 @@ impl Progress {
         }
     }
 
-    /// The import is whole: there is nothing to resume.
+    /// The import is whole, or has stored nothing: there is nothing to resume.
     pub fn end(&mut self) -> Result<(), Error> {
         self.save()?;
         let Some(path) = &self.path else {
@@ -207,15 +210,16 @@ impl Rejects {
 /// Shows itself only on a terminal.
 pub fn bar(length: Option<u64>, unit: &str) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr());
+    bar.with_style(style(length, unit))
+}
+
+pub fn style(length: Option<u64>, unit: &str) -> ProgressStyle {
     let template = match (length, unit) {
         (Some(_), "bytes") => "{bar:30} {percent}% {bytes} {msg} {eta} left",
         (Some(_), _) => "{bar:30} {percent}% {human_pos} {msg} {eta} left",
         (None, _) => "{spinner} {elapsed} {msg}",
     };
-    match ProgressStyle::with_template(template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
+    ProgressStyle::with_template(template).expect("the templates are valid")
 }
 
 #[cfg(test)]

@@ -1,23 +1,22 @@
 //! Batches into a file of one of the formats.
 
+mod text;
+
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use kalam_link::core::cell::{append_cell, append_text};
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 use tempfile::NamedTempFile;
 
-use super::cells::{self, Column};
-use super::csv::append_field;
+use self::text::Text;
 use super::error::Error;
 use super::files::{CsvOptions, Format, Place};
 
-const WRITE_BUFFER_BYTES: usize = 256 << 10;
 /// What the process has open already. Who gave it a file there may have written to it.
 const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
 
@@ -152,20 +151,7 @@ impl Sink {
                 Err(source) => Err(Error::WriteParquet { name, source }),
             };
         }
-        if format == Format::Csv {
-            csv.check()?;
-        }
-        let columns = cells::columns(&schema)?;
-        let csv = (format == Format::Csv).then(|| csv.clone());
-        let out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, target);
-        let mut text = Text {
-            out,
-            columns,
-            csv,
-            line: Vec::new(),
-        };
-        text.header()?;
-        Ok(Self::Text(text))
+        Text::begin(target, &schema, format, csv).map(Self::Text)
     }
 
     pub fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
@@ -182,94 +168,13 @@ impl Sink {
 
     pub fn finish(self) -> Result<(), Error> {
         match self {
-            Self::Text(text) => {
-                let name = text.out.get_ref().name.clone();
-                let target = text.out.into_inner();
-                let target = target.map_err(|error| Error::Write {
-                    name,
-                    source: error.into_error(),
-                })?;
-                target.close()
-            }
+            Self::Text(text) => text.finish(),
             Self::Parquet { name, writer } => match writer.into_inner() {
                 Ok(target) => target.close(),
                 Err(source) => Err(Error::WriteParquet { name, source }),
             },
         }
     }
-}
-
-/// CSV with these options, else NDJSON.
-pub struct Text {
-    out: BufWriter<Target>,
-    columns: Vec<Column>,
-    csv: Option<CsvOptions>,
-    line: Vec<u8>,
-}
-
-impl Text {
-    fn header(&mut self) -> Result<(), Error> {
-        let Some(csv) = self.csv.as_ref().filter(|csv| !csv.no_header) else {
-            return Ok(());
-        };
-        let delimiter = csv.delimiter_byte();
-        for (index, column) in self.columns.iter().enumerate() {
-            if index > 0 {
-                self.line.push(delimiter);
-            }
-            append_field(Some(&column.name), "", delimiter, &mut self.line);
-        }
-        self.end_line()
-    }
-
-    fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
-        let arrays = cells::plain_arrays(batch, &self.columns)?;
-        for row in 0..batch.num_rows() {
-            match &self.csv {
-                Some(csv) => csv_row(&arrays, &self.columns, row, csv, &mut self.line),
-                None => json_row(&arrays, &self.columns, row, &mut self.line),
-            }
-            self.end_line()?;
-        }
-        Ok(())
-    }
-
-    fn end_line(&mut self) -> Result<(), Error> {
-        self.line.push(b'\n');
-        let written = self.out.write_all(&self.line);
-        self.line.clear();
-        written.map_err(|source| self.out.get_ref().failed(source))
-    }
-}
-
-fn csv_row(
-    arrays: &[ArrayRef],
-    columns: &[Column],
-    row: usize,
-    csv: &CsvOptions,
-    line: &mut Vec<u8>,
-) {
-    let delimiter = csv.delimiter_byte();
-    for (index, (array, column)) in arrays.iter().zip(columns).enumerate() {
-        if index > 0 {
-            line.push(delimiter);
-        }
-        let text = cells::text_of(&cells::value_at(array, column.data_type, row));
-        append_field(text.as_deref(), &csv.null, delimiter, line);
-    }
-}
-
-fn json_row(arrays: &[ArrayRef], columns: &[Column], row: usize, line: &mut Vec<u8>) {
-    line.push(b'{');
-    for (index, (array, column)) in arrays.iter().zip(columns).enumerate() {
-        if index > 0 {
-            line.push(b',');
-        }
-        append_text(&column.name, line);
-        line.push(b':');
-        append_cell(&cells::value_at(array, column.data_type, row), line);
-    }
-    line.push(b'}');
 }
 
 #[cfg(test)]

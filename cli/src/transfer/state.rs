@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::Error;
 use super::files::{CsvOptions, Format, Place};
+use super::options::ReadOptions;
 use super::table::OnConflict;
 
 const VERSION: u32 = 1;
@@ -25,13 +26,17 @@ pub struct Plan {
     pub columns: Vec<String>,
     pub format: Format,
     pub csv: CsvOptions,
+    /// None: a shell without these options began the import. It sent the numbers of times as numbers, and a batch that is
+    /// sent again has to be the same.
+    #[serde(default)]
+    pub reading: Option<ReadOptions>,
     pub batch_rows: usize,
     pub on_conflict: OnConflict,
     pub input: Input,
 }
 
 /// The file as it was when the import began.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Input {
     pub bytes: u64,
     pub modified_ms: u64,

@@ -6,6 +6,7 @@ use kalam_link::core::value::FieldFlag;
 use kalam_link::{Client, Field};
 
 use super::error::Error;
+use super::source::Params;
 
 /// A table as its server describes it.
 #[derive(Clone, Debug)]
@@ -43,8 +44,8 @@ pub enum OnConflict {
 }
 
 impl Table {
-    pub async fn load(client: &Client, namespace: Option<&str>, name: &str) -> Result<Self, Error> {
-        let name = table_name(namespace, name)?;
+    /// `name` is one that [`table_name`] has given.
+    pub async fn load(client: &Client, name: String) -> Result<Self, Error> {
         let answer = client
             .query(format!("SELECT * FROM {name} LIMIT 0"), &[])
             .await?;
@@ -118,16 +119,26 @@ impl Table {
         Ok(format!(" ON CONFLICT ({}) DO {action}", key.join(", ")))
     }
 
-    /// One statement that inserts `rows` rows of `columns`.
-    pub fn insert(&self, columns: &[Field], rows: usize, conflict_clause: &str) -> String {
+    /// One statement that inserts `rows` into `columns`.
+    pub fn insert<'a>(
+        &self,
+        columns: &[Field],
+        rows: impl Iterator<Item = &'a Params>,
+        conflict_clause: &str,
+    ) -> String {
         let names: Vec<String> = columns.iter().map(|field| quoted(&field.name)).collect();
         let mut sql = format!("INSERT INTO {} ({}) VALUES ", self.name, names.join(", "));
-        for row in 0..rows {
+        let mut number = 0;
+        for (row, params) in rows.enumerate() {
             sql.push_str(if row > 0 { ",(" } else { "(" });
             for column in 0..columns.len() {
-                let comma = if column > 0 { "," } else { "" };
-                let number = row * columns.len() + column + 1;
-                write!(sql, "{comma}${number}").expect("writing to memory cannot fail");
+                sql.push_str(if column > 0 { "," } else { "" });
+                if let Some(Some(_)) = params.get(column) {
+                    number += 1;
+                    write!(sql, "${number}").expect("writing to memory cannot fail");
+                } else {
+                    sql.push_str("DEFAULT");
+                }
             }
             sql.push(')');
         }

@@ -3,6 +3,7 @@
 
 mod bench;
 mod doctor;
+mod files;
 mod generate;
 mod node;
 mod parquet;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::{
     Array, ArrayRef, BinaryArray, Date32Array, Float64Array, Int64Array, ListArray, RecordBatch,
-    UInt64Array,
+    TimestampNanosecondArray, UInt64Array,
 };
 use arrow::datatypes::Int32Type;
 use kalam_link::json;
@@ -99,4 +99,29 @@ async fn a_row_whose_number_would_be_rounded_is_refused() {
     }
     let found = node.rows("SELECT id, CAST(d AS BIGINT), f FROM io.t").await;
     assert_eq!(json!(found), json!([[1, exact.to_string(), 16_777_216.0]]));
+}
+
+#[tokio::test]
+async fn times_of_pandas_go_into_dates_and_timestamps() {
+    let node = Node::start();
+    node.rows("CREATE SHARED TABLE t (day DATE PRIMARY KEY, at TIMESTAMP, seen TIMESTAMP)")
+        .await;
+    let nanoseconds = |count| array(TimestampNanosecondArray::from(vec![count]));
+    let columns = vec![
+        ("extra", nanoseconds(0)),
+        ("day", nanoseconds(86_400_000_000_000)),
+        ("at", nanoseconds(1_001)),
+        ("seen", array(Int64Array::from(vec![1_750_000_000_000]))),
+    ];
+    write(&node, columns);
+    let ran = node.run(&["import", "in.parquet", "--into", "t"]).ok();
+    for said in [
+        "`extra`",
+        "at: digits below the microsecond are cut",
+        "seen: milliseconds",
+    ] {
+        assert!(ran.stderr.contains(said), "{ran:?}");
+    }
+    let found = node.rows("SELECT * FROM t").await;
+    assert_eq!(json!(found), json!([[1, 1, 1_750_000_000_000_000_i64]]));
 }

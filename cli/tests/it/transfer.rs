@@ -4,7 +4,7 @@ use kalam_link::{Json, json};
 
 use crate::node::{Node, Ran};
 
-const FORMATS: [&str; 3] = ["csv", "ndjson", "parquet"];
+const FORMATS: [&str; 5] = ["csv", "tsv", "ndjson", "json", "parquet"];
 
 const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, \
     n DECIMAL(38, 3), t TEXT, v VARCHAR(10), ts TIMESTAMP, dt DATETIME, day DATE, clock TIME, j JSON, raw BYTES, u UUID, \
@@ -119,7 +119,7 @@ fn rows_of_all_types() -> Vec<Vec<Json>> {
 async fn with_all_types() -> Node {
     let node = Node::start();
     node.rows("CREATE NAMESPACE io").await;
-    for table in ["source", "csv", "ndjson", "parquet"] {
+    for table in FORMATS.into_iter().chain(["source"]) {
         node.rows(&format!("CREATE SHARED TABLE io.{table} ({COLUMNS})"))
             .await;
     }

@@ -1,0 +1,279 @@
+//! A cell of any format as the parameter for its column, once the survey has found how the column is written.
+
+mod count;
+pub mod date;
+pub mod number;
+mod time;
+mod typed;
+
+use std::borrow::Cow;
+
+use kalam_link::core::cell::value_from_cell;
+use kalam_link::core::decimal::Decimal;
+use kalam_link::{DataType, Json, Value};
+
+pub use self::count::{Count, Origin, Size, TimeUnit, is_mistakable};
+pub use self::date::DateOrder;
+pub use self::number::{DecimalMark, PointIs};
+use super::cells::text_of;
+use super::notes::excerpt;
+use super::reader::Cell;
+use super::refusal::BadValue;
+
+/// A whole number with more digits gets an exponent there.
+const SPREADSHEET_DIGITS_MAX: usize = 11;
+const TRUE_WORDS: [&str; 7] = ["true", "t", "1", "yes", "y", "on", "1.0"];
+const FALSE_WORDS: [&str; 7] = ["false", "f", "0", "no", "n", "off", "0.0"];
+const NULL_WORDS: [&str; 11] = [
+    "n/a", "#n/a", "na", "nan", "nat", "null", "none", "nil", "-", "?", "\\n",
+];
+
+/// One of several ways to write values, between which an option chooses.
+pub trait Convention: clap::ValueEnum + Copy + PartialEq + 'static {
+    const OPTION: &str;
+
+    /// What a column has that is written so.
+    fn form(self) -> &'static str;
+
+    fn all() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
+    }
+}
+
+/// How the values of a column are written.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Form {
+    pub mark: DecimalMark,
+    /// None: no date of the column depends on it.
+    pub order: Option<DateOrder>,
+    /// None: numbers are refused.
+    pub unit: Option<TimeUnit>,
+    /// So much so that `20240131` is a number too.
+    pub is_unit_certain: bool,
+}
+
+/// What was done to a value that the user should know of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remark {
+    Cut,
+    MovedToUtc,
+    ShortYear,
+}
+
+impl Remark {
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Cut => "digits below the microsecond are cut",
+            Self::MovedToUtc => "times with an offset are stored as UTC",
+            Self::ShortYear => "years of two digits are read as 1930 to 2029",
+        }
+    }
+}
+
+/// Makes the parameters of one column.
+pub struct Converter {
+    pub data_type: DataType,
+    pub form: Form,
+    /// The text of `--null`.
+    pub null: String,
+    /// Times that came as numbers travel as numbers.
+    pub keeps_numbers: bool,
+    /// Each once, in the order in which they came up.
+    pub remarks: Vec<Remark>,
+}
+
+impl Converter {
+    pub fn new(data_type: DataType, null: String) -> Self {
+        Self {
+            data_type,
+            form: Form::default(),
+            null,
+            keeps_numbers: false,
+            remarks: Vec::new(),
+        }
+    }
+
+    pub fn parameter(&mut self, cell: Cell<'_>) -> Result<Json, BadValue> {
+        let data_type = self.data_type;
+        let cell = match cell.for_column(data_type) {
+            Cell::Null => return Ok(Json::Null),
+            Cell::Text(text) if data_type == DataType::Text => return Ok(Json::from(text)),
+            Cell::Cut(value) => {
+                self.remark(Remark::Cut);
+                Cell::Typed(value)
+            }
+            other => other,
+        };
+        self.convert(&cell).or_else(|bad| match &cell {
+            // Programs that quote every field have no other way to write NULL.
+            Cell::Text(text) if text.trim().is_empty() || text.trim() == self.null => {
+                Ok(Json::Null)
+            }
+            _ if is_among(shown(&cell).trim(), &NULL_WORDS) => Err(BadValue::MayBeNull {
+                shown: shown(&cell),
+                data_type,
+            }),
+            _ => Err(bad),
+        })
+    }
+
+    fn convert(&mut self, cell: &Cell<'_>) -> Result<Json, BadValue> {
+        let parameter = match (cell, self.data_type) {
+            (Cell::Failed(_), _) => None,
+            (_, data_type) if is_time(data_type) => return self.time(cell),
+            (_, DataType::Boolean) => boolean(cell.text().trim()).map(Json::Bool),
+            (Cell::Typed(value), data_type) => return typed::parameter_for(value, data_type),
+            (Cell::Text(text), data_type) if is_number(data_type) => {
+                return self.written_number(text.trim(), cell);
+            }
+            (Cell::Number(digits), data_type) if is_number(data_type) => self.json_number(digits),
+            (Cell::Computed(number), DataType::Double) => Some(Json::from(*number)),
+            (Cell::Computed(_), data_type) if is_number(data_type) => self.number(&cell.text()),
+            (_, DataType::Text | DataType::Json) => self.checked(Json::from(cell.text())),
+            (Cell::Nested(json), _) => serde_json::from_str(json)
+                .ok()
+                .and_then(|json| self.checked(json)),
+            (Cell::Text(text), _) => self.checked(Json::from(text.trim())),
+            _ => None,
+        };
+        parameter.ok_or_else(|| self.invalid(cell))
+    }
+
+    fn written_number(&self, text: &str, cell: &Cell<'_>) -> Result<Json, BadValue> {
+        let parameter = match number::plain_number(text, self.form.mark) {
+            Some(plain) => self.number(&plain),
+            None if DecimalMark::all().any(|mark| number::plain_number(text, mark).is_some()) => {
+                return Err(other_form(cell, self.form.mark));
+            }
+            None => number::not_finite(text).and_then(|word| self.checked(Json::from(word))),
+        };
+        parameter.ok_or_else(|| self.invalid(cell))
+    }
+
+    /// It stays a number where a float holds every value of the column.
+    fn json_number(&self, digits: &str) -> Option<Json> {
+        match self.data_type {
+            DataType::Decimal { .. } | DataType::BigInt => self.number(digits),
+            _ => self
+                .checked(serde_json::from_str(digits).ok()?)
+                .or_else(|| self.number(digits)),
+        }
+    }
+
+    /// `3.0` is an integer, `3.5` is none.
+    fn number(&self, plain: &str) -> Option<Json> {
+        if !is_integer(self.data_type) || !plain.contains(['.', 'e', 'E']) {
+            return self.checked(Json::from(plain));
+        }
+        let whole = plain
+            .parse::<Decimal>()
+            .ok()?
+            .rescale(Decimal::PRECISION_MAX, 0)
+            .ok()?;
+        let whole = whole.to_string();
+        // Spreadsheets show a long number as 1.23457E+15, and save it so: its last digits are gone.
+        let written = plain.split(['e', 'E']).next()?;
+        let digits = |text: &str| text.bytes().filter(u8::is_ascii_digit).count();
+        let is_shortened = digits(&whole) > digits(written).max(SPREADSHEET_DIGITS_MAX);
+        self.checked(Json::from(whole)).filter(|_| !is_shortened)
+    }
+
+    fn checked(&self, parameter: Json) -> Option<Json> {
+        value_from_cell(&parameter, self.data_type)
+            .is_ok()
+            .then_some(parameter)
+    }
+
+    fn invalid(&self, cell: &Cell<'_>) -> BadValue {
+        BadValue::Invalid {
+            shown: shown(cell),
+            data_type: self.data_type,
+        }
+    }
+
+    fn remark(&mut self, remark: Remark) {
+        if !self.remarks.contains(&remark) {
+            self.remarks.push(remark);
+        }
+    }
+}
+
+impl Cell<'_> {
+    /// Text of Parquet is text like any other, except that it is no base64. Some programs write it as bytes.
+    pub fn for_column(self, data_type: DataType) -> Self {
+        match self {
+            Self::Typed(Value::Null) => Self::Null,
+            Self::Typed(Value::Text(text)) if data_type != DataType::Bytes => {
+                Self::Text(text.into())
+            }
+            Self::Typed(Value::Bytes(bytes)) if is_time(data_type) => {
+                Self::Text(String::from_utf8_lossy(&bytes).into_owned().into())
+            }
+            other => other,
+        }
+    }
+
+    pub fn text(&self) -> Cow<'_, str> {
+        match self {
+            Self::Null => Cow::Borrowed(""),
+            Self::Text(text) => Cow::Borrowed(text),
+            Self::Failed(text) => Cow::Borrowed(text),
+            Self::Number(json) | Self::Nested(json) => Cow::Borrowed(json),
+            Self::Computed(number) => number::as_shown(*number).into(),
+            Self::Typed(value) | Self::Cut(value) => text_of(value).unwrap_or_default().into(),
+        }
+    }
+
+    pub fn is_blank(&self) -> bool {
+        match self {
+            Self::Text(text) => text.trim().is_empty(),
+            other => matches!(other, Self::Null),
+        }
+    }
+}
+
+pub fn shown(cell: &Cell<'_>) -> String {
+    excerpt(&cell.text())
+}
+
+fn other_form<T: Convention>(cell: &Cell<'_>, taken: T) -> BadValue {
+    BadValue::OtherForm {
+        shown: shown(cell),
+        form: taken.form(),
+        option: T::OPTION,
+    }
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    let is_true = is_among(text, &TRUE_WORDS);
+    (is_true || is_among(text, &FALSE_WORDS)).then_some(is_true)
+}
+
+pub fn is_among(text: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+pub fn is_integer(data_type: DataType) -> bool {
+    matches!(
+        data_type,
+        DataType::SmallInt | DataType::Int | DataType::BigInt
+    )
+}
+
+pub fn is_number(data_type: DataType) -> bool {
+    is_integer(data_type)
+        || matches!(
+            data_type,
+            DataType::Float | DataType::Double | DataType::Decimal { .. }
+        )
+}
+
+pub fn is_time(data_type: DataType) -> bool {
+    matches!(
+        data_type,
+        DataType::Timestamp | DataType::DateTime | DataType::Date | DataType::Time
+    )
+}
+
+#[cfg(test)]
+mod tests;

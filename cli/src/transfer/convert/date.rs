@@ -1,0 +1,237 @@
+//! Dates and times of day as people write them. They are taken apart here; `chrono` knows which of them exist.
+
+use chrono::{Month, NaiveDate, NaiveTime, Weekday};
+use serde::{Deserialize, Serialize};
+
+use super::Convention;
+use super::number::are_digits;
+
+// As in Excel: 29 is 2029, 30 is 1930.
+const SHORT_YEARS_FROM: u32 = 1930;
+const MICROSECOND_DIGITS: usize = 6;
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DateOrder {
+    Dmy,
+    Mdy,
+    Ymd,
+}
+
+impl Convention for DateOrder {
+    const OPTION: &str = "--date-order";
+
+    fn form(self) -> &'static str {
+        match self {
+            Self::Dmy => "dates with the day first",
+            Self::Mdy => "dates with the month first",
+            Self::Ymd => "dates with the year first",
+        }
+    }
+}
+
+/// A date, a time of day, or both.
+pub struct Written<'a> {
+    pub date: Option<Date<'a>>,
+    pub clock: Option<Clock>,
+    /// It is written in the form of ISO 8601 that the server reads.
+    pub is_iso: bool,
+}
+
+impl<'a> Written<'a> {
+    pub fn read(text: &'a str) -> Option<Self> {
+        let (before, clock) = match text.find(':') {
+            Some(colon) => {
+                let before = text[..colon].trim_end_matches(|c: char| c.is_ascii_digit());
+                (before, Some(Clock::read(&text[before.len()..])?))
+            }
+            None => (text, None),
+        };
+        let is_clock_iso = clock.is_none_or(|clock| clock.is_iso);
+        if before.is_empty() && clock.is_some() {
+            return Some(Self {
+                date: None,
+                clock,
+                is_iso: is_clock_iso,
+            });
+        }
+        let date = match clock {
+            Some(_) => before.strip_suffix(['T', 't', ' '])?,
+            None => before,
+        };
+        let is_iso = is_clock_iso && date.len() == "2024-01-31".len() && begins_as_iso(date);
+        Some(Self {
+            date: Some(Date::read(date)?),
+            clock,
+            is_iso,
+        })
+    }
+}
+
+pub fn begins_as_iso(text: &str) -> bool {
+    matches!(
+        text.as_bytes(),
+        [b'0'..=b'9', _, _, _, b'-', _, _, b'-', ..]
+    )
+}
+
+/// The three parts of a date, as they follow each other.
+#[derive(Clone, Copy)]
+pub struct Date<'a> {
+    parts: [&'a str; 3],
+    /// What a month's name or a year at the beginning shows.
+    pub own_order: Option<DateOrder>,
+    has_dots: bool,
+}
+
+impl<'a> Date<'a> {
+    fn read(text: &'a str) -> Option<Self> {
+        let parts = text
+            .split(['-', '/', '.', ',', ' '])
+            .filter(|part| !part.is_empty());
+        let mut rest =
+            parts.skip_while(|part| !are_digits(part) && part.parse::<Weekday>().is_ok());
+        let parts = [rest.next()?, rest.next()?, rest.next()?];
+        let own_order = match parts.map(are_digits) {
+            [true, true, _] if !text.contains(['-', '/', '.']) => return None,
+            [false, ..] => Some(DateOrder::Mdy),
+            _ if parts[0].len() == 4 => Some(DateOrder::Ymd),
+            [_, false, _] => Some(DateOrder::Dmy),
+            _ => None,
+        };
+        let is_whole = rest.next().is_none() && text.starts_with(char::is_alphanumeric);
+        is_whole.then(|| Self {
+            parts,
+            own_order,
+            has_dots: text.contains('.'),
+        })
+    }
+
+    /// None: there is no such day.
+    pub fn in_order(&self, order: DateOrder) -> Option<NaiveDate> {
+        let [year, month, day] = match (self.own_order.unwrap_or(order), self.parts) {
+            (DateOrder::Dmy, [day, month, year])
+            | (DateOrder::Mdy, [month, day, year])
+            | (DateOrder::Ymd, [year, month, day]) => [year, month, day],
+        };
+        let year = match year.len() {
+            2 => SHORT_YEARS_FROM + (number(year, 2)? + 100 - SHORT_YEARS_FROM % 100) % 100,
+            4 => number(year, 4)?,
+            _ => return None,
+        };
+        let by_name = || Some(month.parse::<Month>().ok()?.number_from_month());
+        NaiveDate::from_ymd_opt(
+            year.cast_signed(),
+            number(month, 2).or_else(by_name)?,
+            number(day, 2)?,
+        )
+    }
+
+    /// The same, without the order that one has to ask for: `24.01.31` with the year first.
+    pub fn in_usual_order(&self, order: DateOrder) -> Option<NaiveDate> {
+        self.in_order(order)
+            .filter(|_| !(self.has_dots && order == DateOrder::Ymd))
+    }
+
+    pub fn in_any_order(&self) -> Option<NaiveDate> {
+        DateOrder::all().find_map(|order| self.in_usual_order(order))
+    }
+
+    pub fn has_short_year(&self) -> bool {
+        !self
+            .parts
+            .iter()
+            .any(|part| part.len() == 4 && are_digits(part))
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Clock {
+    pub time: NaiveTime,
+    /// East of UTC, if a zone is written.
+    pub offset_seconds: Option<i64>,
+    /// It had digits below the microsecond.
+    pub is_cut: bool,
+    is_iso: bool,
+}
+
+impl Clock {
+    fn read(text: &str) -> Option<Self> {
+        let end = text.find(|c: char| !matches!(c, '0'..='9' | ':' | '.' | ','));
+        let (digits, rest) = text.split_at(end.unwrap_or(text.len()));
+        let (hour, after_hour) = digits.split_once(':')?;
+        let (minute, seconds) = after_hour.split_once(':').unwrap_or((after_hour, "00"));
+        let (second, fraction) = seconds.split_once(['.', ',']).unwrap_or((seconds, "0"));
+        if minute.len() != 2 || second.len() != 2 || !are_digits(fraction) {
+            return None;
+        }
+        let (kept, finer) = fraction.split_at(fraction.len().min(MICROSECOND_DIGITS));
+        let micros = number(kept, MICROSECOND_DIGITS)?
+            * 10_u32.pow((MICROSECOND_DIGITS - kept.len()) as u32);
+        let (hours, zone) = of_24_hours(number(hour, 2)?, rest.trim_start())?;
+        let is_cut = finer.bytes().any(|digit| digit != b'0');
+        let is_zone_iso = matches!(
+            rest.as_bytes(),
+            [] | [b'Z' | b'z'] | [b'+' | b'-', ..] | [b' ', b'+' | b'-', ..]
+        );
+        Some(Self {
+            time: NaiveTime::from_hms_micro_opt(
+                hours,
+                number(minute, 2)?,
+                number(second, 2)?,
+                micros,
+            )?,
+            offset_seconds: if zone.is_empty() {
+                None
+            } else {
+                Some(offset_seconds(zone)?)
+            },
+            is_cut,
+            is_iso: hour.len() == 2 && !seconds.contains(',') && !is_cut && is_zone_iso,
+        })
+    }
+}
+
+/// The hour by the AM or PM that `rest` may begin with, and what follows that.
+fn of_24_hours(hour: u32, rest: &str) -> Option<(u32, &str)> {
+    let (added, rest) = match rest.split_at_checked(2) {
+        Some(("AM" | "am", rest)) => (0, rest),
+        Some(("PM" | "pm", rest)) => (12, rest),
+        _ => return Some((hour, rest)),
+    };
+    (1..=12)
+        .contains(&hour)
+        .then(|| (hour % 12 + added, rest.trim_start()))
+}
+
+fn offset_seconds(zone: &str) -> Option<i64> {
+    let (sign, digits) = match zone.split_at_checked(1)? {
+        ("+", digits) => (1, digits),
+        ("-", digits) => (-1, digits),
+        _ => return matches!(zone, "Z" | "z" | "UTC" | "GMT").then_some(0),
+    };
+    let (hours, minutes) = match digits.split_at_checked(2)? {
+        (hours, "") => (hours, "00"),
+        (hours, minutes) => (hours, minutes.strip_prefix(':').unwrap_or(minutes)),
+    };
+    let hours = number(hours, 2).filter(|hours| *hours < 24)?;
+    let minutes = number(minutes, 2).filter(|count| *count < 60 && minutes.len() == 2)?;
+    Some(sign * i64::from(hours * 60 + minutes) * 60)
+}
+
+fn number(digits: &str, digits_max: usize) -> Option<u32> {
+    digits
+        .parse()
+        .ok()
+        .filter(|_| digits.len() <= digits_max && are_digits(digits))
+}
+
+/// `20240131` and `20240131235959`, which many programs write, as microseconds since 1970.
+pub fn without_hyphens(text: &str) -> Option<i64> {
+    if !matches!(text.len(), 8 | 12 | 14) || !are_digits(text) {
+        return None;
+    }
+    let date = NaiveDate::parse_from_str(&text[..8], "%Y%m%d").ok()?;
+    let time = NaiveTime::parse_from_str(&format!("{:0<6}", &text[8..]), "%H%M%S").ok()?;
+    Some(date.and_time(time).and_utc().timestamp_micros())
+}

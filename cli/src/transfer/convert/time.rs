@@ -1,0 +1,135 @@
+//! Cells into columns of times. They travel as ISO 8601, since the server doubts the unit of some numbers.
+
+use chrono::NaiveDate;
+use kalam_link::{DataType, Json, Value};
+
+use super::count::{Count, DAY_MICROS, DAYS, Size};
+use super::date::{Date, DateOrder, Written, begins_as_iso};
+use super::{Converter, Origin, Remark, TimeUnit, other_form, shown};
+use crate::transfer::cells::{has_mistakable_number, json_of, time_text};
+use crate::transfer::reader::Cell;
+use crate::transfer::refusal::BadValue;
+
+impl Converter {
+    pub(super) fn time(&mut self, cell: &Cell<'_>) -> Result<Json, BadValue> {
+        let is_clock = self.data_type == DataType::Time;
+        let micros = match cell {
+            Cell::Text(text) if begins_as_iso(text) => return self.written(text.trim(), cell),
+            Cell::Typed(Value::Time(micros)) if is_clock => i128::from(*micros),
+            Cell::Typed(Value::Timestamp(micros) | Value::DateTime(micros)) if !is_clock => {
+                i128::from(*micros)
+            }
+            Cell::Typed(Value::Date(days)) if !is_clock => i128::from(*days) * DAY_MICROS,
+            _ => match (Count::of(cell), cell) {
+                (Some(count), _) => self.counted(count, cell)?,
+                (None, Cell::Text(text)) => return self.written(text.trim(), cell),
+                (None, _) => return Err(self.invalid(cell)),
+            },
+        };
+        let value = self.time_value(micros, cell)?;
+        let is_number = self.keeps_numbers && !has_mistakable_number(&value);
+        Ok(if is_number {
+            json_of(&value)
+        } else {
+            parameter(&value)
+        })
+    }
+
+    /// In microseconds.
+    fn counted(&mut self, count: Count, cell: &Cell<'_>) -> Result<i128, BadValue> {
+        let data_type = self.data_type;
+        if let Some(micros) = count.as_date.filter(|_| data_type != DataType::Time) {
+            match (self.form.is_unit_certain, self.form.order) {
+                (true, _) => {}
+                (false, Some(DateOrder::Ymd)) => return Ok(micros.into()),
+                (false, _) => return Err(BadValue::MayBeDate { shown: shown(cell) }),
+            }
+        }
+        let unit = match self.form.unit {
+            Some(unit) if count.origin != Origin::Signed => unit,
+            _ if count.size(data_type) == Size::Neutral => TimeUnit::of_protocol(data_type),
+            _ => {
+                return Err(BadValue::NoUnit {
+                    shown: shown(cell),
+                    data_type,
+                });
+            }
+        };
+        let nanoseconds = count
+            .nanoseconds(unit, data_type)
+            .ok_or_else(|| self.invalid(cell))?;
+        if nanoseconds % 1_000 != 0 {
+            self.remark(Remark::Cut);
+        }
+        let micros = nanoseconds.div_euclid(1_000);
+        match unit == TimeUnit::of_protocol(data_type) || DAYS.contains(&(micros / DAY_MICROS)) {
+            true => Ok(micros),
+            false => Err(other_form(cell, unit)),
+        }
+    }
+
+    fn written(&mut self, text: &str, cell: &Cell<'_>) -> Result<Json, BadValue> {
+        let written = Written::read(text).ok_or_else(|| self.invalid(cell))?;
+        let clock = written.clock.unwrap_or_default();
+        let day = match (written.date, self.data_type == DataType::Time) {
+            (Some(date), false) => self.day(date, cell)?,
+            // The first day of 1970.
+            (None, true) if clock.offset_seconds.is_none() => NaiveDate::default(),
+            _ => return Err(self.invalid(cell)),
+        };
+        let offset_seconds = clock.offset_seconds.unwrap_or(0);
+        let (suits, offset_seconds) = match self.data_type {
+            // Midnight by its own clock.
+            DataType::Date => (written.clock.is_none(), 0),
+            DataType::Timestamp if offset_seconds != 0 => {
+                self.remark(Remark::MovedToUtc);
+                (false, offset_seconds)
+            }
+            _ => (true, offset_seconds),
+        };
+        if written.is_iso && suits {
+            return Ok(Json::from(text));
+        }
+        if clock.is_cut {
+            self.remark(Remark::Cut);
+        }
+        let micros =
+            day.and_time(clock.time).and_utc().timestamp_micros() - offset_seconds * 1_000_000;
+        Ok(parameter(&self.time_value(micros.into(), cell)?))
+    }
+
+    fn day(&mut self, date: Date<'_>, cell: &Cell<'_>) -> Result<NaiveDate, BadValue> {
+        let in_order = self.form.order.and_then(|order| date.in_order(order));
+        let day = in_order
+            .or_else(|| date.in_any_order())
+            .ok_or_else(|| self.invalid(cell))?;
+        if let (Some(order), None) = (self.form.order, in_order) {
+            return Err(other_form(cell, order));
+        }
+        if date.has_short_year() {
+            self.remark(Remark::ShortYear);
+        }
+        Ok(day)
+    }
+
+    fn time_value(&self, micros: i128, cell: &Cell<'_>) -> Result<Value, BadValue> {
+        let narrow = i64::try_from(micros).ok();
+        let value = match self.data_type {
+            DataType::Date if micros % DAY_MICROS != 0 => {
+                return Err(BadValue::NotMidnight { shown: shown(cell) });
+            }
+            DataType::Date => i32::try_from(micros / DAY_MICROS).ok().map(Value::Date),
+            DataType::Time => narrow
+                .filter(|_| (0..DAY_MICROS).contains(&micros))
+                .map(Value::Time),
+            DataType::DateTime => narrow.map(Value::DateTime),
+            _ => narrow.map(Value::Timestamp),
+        };
+        value.ok_or_else(|| self.invalid(cell))
+    }
+}
+
+/// The number of the protocol only for the years that ISO 8601 does not have.
+fn parameter(time: &Value) -> Json {
+    time_text(time).map_or_else(|| json_of(time), Json::String)
+}

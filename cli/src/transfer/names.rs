@@ -1,0 +1,65 @@
+//! Names of columns as people write them in headers, and as tables have them.
+
+use unicode_normalization::UnicodeNormalization as _;
+use unicode_normalization::char::is_combining_mark;
+
+// The server's limit.
+const NAME_BYTES_MAX: usize = 63;
+
+/// The same for `Order Id`, `orderId` and `order_id`.
+pub fn folded(name: &str) -> String {
+    without_accents(name).replace(|letter: char| !letter.is_alphanumeric(), "")
+}
+
+/// A name that the server takes and that is not taken yet, for the column with this header and number.
+pub fn column_name(header: &str, number: usize, is_taken: impl Fn(&str) -> bool) -> String {
+    let plain = without_accents(header);
+    let words = plain.split(|letter: char| !letter.is_ascii_alphanumeric());
+    let name = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("_");
+    let name = match name.bytes().next() {
+        None => format!("column_{number}"),
+        Some(b'0'..=b'9') => format!("column_{name}"),
+        Some(_) => name,
+    };
+    let ends = std::iter::once(String::new()).chain((2_u32..).map(|count| format!("_{count}")));
+    ends.map(|end| {
+        format!(
+            "{}{end}",
+            &name[..name.len().min(NAME_BYTES_MAX - end.len())]
+        )
+    })
+    .find(|name| !is_taken(name))
+    .expect("not every number is taken")
+}
+
+/// And in lower case.
+fn without_accents(name: &str) -> String {
+    let letters = name
+        .trim()
+        .nfd()
+        .filter(|letter| !is_combining_mark(*letter));
+    letters
+        .flat_map(char::to_lowercase)
+        .collect::<String>()
+        .replace('ß', "ss")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_header_gives_a_name_of_letters_digits_and_underscores() {
+        let long = "a".repeat(NAME_BYTES_MAX);
+        let name = |header: &str| column_name(header, 7, |name| name == "id" || name == long);
+        assert_eq!(name(" Größe (cm) "), "grosse_cm");
+        assert_eq!(name("x\" INT); DROP TABLE t; --"), "x_int_drop_table_t");
+        assert_eq!(name("2024"), "column_2024");
+        assert_eq!(name("名前"), "column_7");
+        assert_eq!(name("_id"), "id_2");
+        assert_eq!(name(&long.repeat(2)), format!("{}_2", &long[2..]));
+    }
+}

@@ -1,0 +1,354 @@
+//! The rows of CSV and TSV. The first lines show the delimiter and the header.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::io::BufRead;
+use std::ops::RangeInclusive;
+
+use super::encoding::{self, Decoder};
+use super::header::{self, Found, TopRow};
+use super::records::{Replay, records_from};
+use super::text::Text;
+use super::{Cell, Cells, Expected, Input, Outline, RawRow, Reader};
+use crate::transfer::convert::PointIs;
+use crate::transfer::csv::{self, Dialect, Field};
+use crate::transfer::error::Error;
+use crate::transfer::files::{self, CsvOptions};
+use crate::transfer::formulas;
+use crate::transfer::lines::{LineEnd, Lines, Record};
+use crate::transfer::notes::Notes;
+use crate::transfer::refusal::Refusal;
+
+const DELIMITERS: [u8; 4] = *b",;\t|";
+
+pub struct Delimited {
+    records: Replay,
+    decoder: Decoder,
+    dialect: Dialect,
+    options: CsvOptions,
+    names: Vec<String>,
+    /// The rows begin after it.
+    header_line: u64,
+    /// How many fields a row may have: delimiters at the ends of lines make empty ones.
+    widths: RangeInclusive<usize>,
+    length: Option<u64>,
+    /// The first line that looks as `kalam export --excel` writes formulas.
+    guarded_line: Option<u64>,
+    /// Of the row that was read last.
+    text: String,
+}
+
+pub fn open(input: &Input, expected: Expected<'_>, notes: &mut Notes) -> Result<Delimited, Error> {
+    let mut text = Text::open(input)?;
+    let mut look = |rows: usize| {
+        let lines = rows.saturating_add(input.options.skip_lines.unwrap_or(0) as usize);
+        let head = text
+            .bytes
+            .lines(lines)
+            .map_err(|source| input.unreadable(source))?;
+        Top::best(head, input, expected)
+    };
+    // A pipe may take its time: no more than the first row is waited for if that is enough.
+    let mut top = look(if input.csv.no_header { 1 } else { 2 })?;
+    let is_even = top
+        .rows
+        .windows(2)
+        .all(|pair| pair[0].fields.len() == pair[1].fields.len());
+    if !is_even || !top.header.is_some_and(|found| found.is_certain) {
+        top = look(header::ROWS_MAX)?;
+    }
+    if top.rows.is_empty() && !input.csv.no_header {
+        return Err(why_no_row(text, top.layout, input));
+    }
+    let (names, header_line) = header::take(&top.rows, input, expected, notes)?;
+    let (layout, name) = (top.layout, input.place.to_string());
+    Ok(Delimited {
+        decoder: Decoder::new(text.encoding),
+        length: text.length,
+        records: Replay::new(input, text, move |stream| {
+            records_from(layout.cut(stream, name.clone()))
+        }),
+        dialect: layout.dialect,
+        options: input.csv.clone(),
+        widths: top.widths(&names, header_line),
+        names,
+        header_line,
+        guarded_line: None,
+        text: String::new(),
+    })
+}
+
+/// The first record is broken, or there is none.
+fn why_no_row(text: Text, layout: Layout, input: &Input) -> Error {
+    let name = input.place.to_string();
+    let first = layout.cut(text.bytes.into_stream(), name.clone())();
+    first.err().unwrap_or(Error::Empty { name })
+}
+
+/// A way to cut the input into records.
+#[derive(Clone, Copy)]
+struct Layout {
+    dialect: Dialect,
+    line_end: LineEnd,
+    /// So many lines at the top are no CSV.
+    skipped: u64,
+}
+
+impl Layout {
+    fn cut(
+        self,
+        bytes: impl BufRead,
+        name: String,
+    ) -> impl FnMut() -> Result<Option<Record>, Error> {
+        let mut lines = Lines::new(bytes, name, self.line_end);
+        move || {
+            while lines.count < self.skipped && lines.append_to(&mut Vec::new())? {}
+            csv::next_record(&mut lines, self.dialect)
+        }
+    }
+}
+
+/// The first rows, cut in one way.
+struct Top {
+    layout: Layout,
+    rows: Vec<TopRow>,
+    header: Option<Found>,
+}
+
+impl Top {
+    /// Of those that fit equally well, the most usual.
+    fn best(head: &[u8], input: &Input, expected: Expected<'_>) -> Result<Self, Error> {
+        let declared = declared_delimiter(head).filter(|_| !input.csv.no_header);
+        let skipped = input
+            .options
+            .skip_lines
+            .unwrap_or(0)
+            .max(declared.is_some().into());
+        let usual = input.csv.delimiter_byte(input.format);
+        let delimiters = match input.csv.delimiter.or(declared) {
+            Some(delimiter) => vec![delimiter as u8],
+            // Whole lines would always fit.
+            None if input.csv.no_header && expected.names().len() == 1 => vec![usual],
+            None => std::iter::once(usual)
+                .chain(DELIMITERS.into_iter().filter(|other| *other != usual))
+                .collect(),
+        };
+        let line_end = LineEnd::of(head);
+        let tops = delimiters.into_iter().map(|delimiter| {
+            let [plain, padded] = [false, true].map(|is_padded| {
+                let dialect = Dialect {
+                    delimiter,
+                    is_padded,
+                };
+                Self::read(
+                    head,
+                    Layout {
+                        dialect,
+                        line_end,
+                        skipped,
+                    },
+                    input,
+                    expected,
+                )
+            });
+            if !input.csv.no_header && padded.has_spaces_in_header(head) {
+                padded
+            } else {
+                plain
+            }
+        });
+        let mut tops: Vec<Self> = tops.collect();
+        tops.sort_by_key(|top| Reverse(top.rank()));
+        // Neither a header nor a table tells how many fields there are.
+        if input.csv.no_header
+            && expected.names().is_empty()
+            && let [first, second, ..] = &tops[..]
+            && first
+                .rank()
+                .zip(second.rank())
+                .is_some_and(|((fit, _), (other, _))| fit == other)
+        {
+            let [first, second] = [first, second].map(|top| top.layout.dialect.delimiter.into());
+            return Err(Error::TwoDelimiters { first, second });
+        }
+        Ok(tops.swap_remove(0))
+    }
+
+    /// How well it fits, and how wide its header is. None: not at all.
+    fn rank(&self) -> Option<(usize, usize)> {
+        let found = self.header.filter(|found| found.fit > 0)?;
+        Some((found.fit, self.rows[found.place].width()))
+    }
+
+    fn read(head: &[u8], layout: Layout, input: &Input, expected: Expected<'_>) -> Self {
+        let row = |Record { line, bytes }| {
+            let text = encoding::leniently(bytes);
+            let fields = csv::fields(&text, layout.dialect);
+            let fields: Result<_, _> = fields
+                .map(|field| field.map(|field| field.text.into_owned()))
+                .collect();
+            // A title need not be CSV.
+            TopRow {
+                line,
+                fields: fields.unwrap_or_else(|_| vec![text]),
+            }
+        };
+        let rows = records_of_head(head, layout)
+            .map(row)
+            .filter(|row| row.width() > 0);
+        let rows: Vec<TopRow> = rows.take(header::ROWS_MAX).collect();
+        let header = header::find(&rows, input, expected);
+        Self {
+            layout,
+            rows,
+            header,
+        }
+    }
+
+    /// Whether a space follows each delimiter of the header.
+    fn has_spaces_in_header(&self, head: &[u8]) -> bool {
+        let Some(header) = self.header.map(|found| &self.rows[found.place]) else {
+            return false;
+        };
+        let delimiter = self.layout.dialect.delimiter;
+        let record = records_of_head(head, self.layout).find(|record| record.line == header.line);
+        let bytes = record.map(|record| record.bytes).unwrap_or_default();
+        let outside_quotes = bytes.split(|byte| *byte == b'"').step_by(2);
+        let mut pairs = outside_quotes
+            .flat_map(|part| part.windows(2))
+            .filter(|pair| pair[0] == delimiter)
+            .peekable();
+        pairs.peek().is_some() && pairs.all(|pair| pair[1] == b' ')
+    }
+
+    /// One row with a field too many is most likely shifted, even if that field is empty. So rows may have another width
+    /// than the header only if the first ones agree on it.
+    fn widths(&self, names: &[String], header_line: u64) -> RangeInclusive<usize> {
+        let named = names
+            .iter()
+            .rposition(|name| !name.is_empty())
+            .map_or(0, |last| last + 1);
+        let rows = self.rows.iter().filter(|row| row.line > header_line);
+        let rows = rows.filter(|row| row.fields.len() >= named);
+        let is_usual = rows.clone().count() > 1;
+        let usual = rows
+            .map(|row| row.fields.len())
+            .min()
+            .filter(|_| is_usual)
+            .unwrap_or(0);
+        named..=usual.max(names.len())
+    }
+}
+
+/// Up to the first fault, which may be nothing but the end of the head. A true one is met again with the rows.
+fn records_of_head(head: &[u8], layout: Layout) -> impl Iterator<Item = Record> {
+    let mut next = layout.cut(head, String::new());
+    std::iter::from_fn(move || next().ok()?)
+}
+
+/// By a first line such as `sep=;`, which is meant for Excel.
+fn declared_delimiter(head: &[u8]) -> Option<char> {
+    let line = head.split(|byte| matches!(byte, b'\r' | b'\n')).next()?;
+    let line = str::from_utf8(line).ok()?.trim_matches('"');
+    files::delimiter(line.strip_prefix("sep=")?).ok()
+}
+
+impl Reader for Delimited {
+    fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
+        let (line, decoded) = loop {
+            let Some(record) = self.records.next()? else {
+                return Ok(None);
+            };
+            let line = record.line;
+            let decoded = self.decoder.decode(record, &mut self.text);
+            // An empty line is a NULL only where a row has one column.
+            if line > self.header_line && (!self.text.is_empty() || self.names.len() == 1) {
+                break (line, decoded);
+            }
+        };
+        if !self.options.excel && self.guarded_line.is_none() && self.has_guarded_formula() {
+            self.guarded_line = Some(line);
+        }
+        let cells = decoded.and_then(|()| self.cells());
+        Ok(Some(RawRow {
+            line,
+            input: &self.text,
+            names: &self.names,
+            cells,
+        }))
+    }
+
+    fn rewind(&mut self, notes: &mut Notes) -> Result<(), Error> {
+        self.decoder.settle(notes)?;
+        if let Some(line) = self.guarded_line {
+            notes.note(format_args!(
+                "line {line} has an apostrophe before what looks like a formula, which is kept; --excel takes it off"
+            ));
+        }
+        self.records.rewind()
+    }
+
+    fn release(&mut self) {
+        self.records.release();
+    }
+
+    fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    fn outline(&self) -> Outline {
+        let point = match (self.options.delimiter, self.dialect.delimiter) {
+            (Some(_), _) | (_, b',') => PointIs::Decimal,
+            // Spreadsheets write semicolons where the comma is the decimal mark.
+            (None, b';') => PointIs::Unknown,
+            (None, _) => PointIs::LikelyDecimal,
+        };
+        let delimiter = Some(char::from(self.dialect.delimiter));
+        Outline {
+            length: self.length,
+            delimiter,
+            point,
+            ..Outline::default()
+        }
+    }
+}
+
+impl Delimited {
+    fn has_guarded_formula(&self) -> bool {
+        let mut fields = csv::fields(&self.text, self.dialect).flatten();
+        self.text.contains('\'') && fields.any(|field| formulas::unguarded(&field.text).is_some())
+    }
+
+    fn cells(&self) -> Result<Cells<'_>, Refusal> {
+        let wanted = self.names.len();
+        let mut cells = Vec::with_capacity(wanted);
+        let (mut found, mut filled) = (0, 0);
+        for field in csv::fields(&self.text, self.dialect) {
+            let field = field?;
+            found += 1;
+            if field.text.bytes().any(|byte| !byte.is_ascii_whitespace()) {
+                filled = found;
+            }
+            if found <= wanted {
+                cells.push((found - 1, self.cell(field)));
+            }
+        }
+        match (self.widths.contains(&found) && filled <= wanted, filled) {
+            (true, _) => Ok(cells),
+            (false, 0) => Ok(Vec::new()),
+            (false, _) => Err(Refusal::FieldCount { found, wanted }),
+        }
+    }
+
+    fn cell<'a>(&self, field: Field<'a>) -> Cell<'a> {
+        if !field.quoted && field.text == self.options.null {
+            return Cell::Null;
+        }
+        if self.options.excel
+            && let Some(text) = formulas::unguarded(&field.text)
+        {
+            return Cell::Text(Cow::Owned(text.to_owned()));
+        }
+        Cell::Text(field.text)
+    }
+}

@@ -1,0 +1,160 @@
+//! Records as text. An input that does not say its encoding is UTF-8, or Windows-1252 if none of its letters beyond ASCII
+//! is UTF-8 and they look Western. Any other encoding has to be named.
+
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use encoding_rs::{Encoding, MACINTOSH, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
+use crate::transfer::error::Error;
+use crate::transfer::lines::Record;
+use crate::transfer::notes::{Notes, excerpt};
+use crate::transfer::refusal::Refusal;
+
+const SAMPLE_BYTES_MAX: usize = 64 << 10;
+// The detector takes its expectation from a country. A few Western names alone would leave it to chance.
+const WESTERN_COUNTRY: &[u8] = b"fr";
+const SIGNS_IN_WORDS: &str = "’´–—…·×\u{a0}\u{ad}";
+
+pub enum Decoder {
+    /// The records come in UTF-8, made from this encoding.
+    Known(&'static Encoding),
+    /// Nothing but ASCII so far.
+    Ascii,
+    /// These records, the first on this line, are no UTF-8.
+    Other {
+        line: u64,
+        sample: Vec<u8>,
+    },
+    Windows1252,
+}
+
+impl Decoder {
+    pub fn new(encoding: Option<&'static Encoding>) -> Self {
+        encoding.map_or(Self::Ascii, Self::Known)
+    }
+
+    /// Puts the record into `text`, as well as it can also if it is refused.
+    pub fn decode(&mut self, record: Record, text: &mut String) -> Result<(), Refusal> {
+        let bytes = match String::from_utf8(record.bytes) {
+            Ok(valid) => {
+                *text = valid;
+                return self.check(text);
+            }
+            Err(error) => error.into_bytes(),
+        };
+        match self {
+            Self::Known(encoding) => {
+                *text = String::from_utf8_lossy(&bytes).into_owned();
+                return Err(Refusal::NotText {
+                    encoding: encoding.name(),
+                });
+            }
+            Self::Ascii => {
+                *self = Self::Other {
+                    line: record.line,
+                    sample: bytes.clone(),
+                }
+            }
+            Self::Other { sample, .. } if sample.len() < SAMPLE_BYTES_MAX => {
+                sample.push(b'\n');
+                sample.extend_from_slice(&bytes);
+            }
+            Self::Other { .. } | Self::Windows1252 => {}
+        }
+        *text = read_as(WINDOWS_1252, &bytes);
+        Ok(())
+    }
+
+    fn check(&mut self, text: &str) -> Result<(), Refusal> {
+        match self {
+            Self::Ascii | Self::Other { .. } if !text.is_ascii() => *self = Self::Known(UTF_8),
+            // Only Unicode has this character: otherwise it stands for bytes that meant nothing.
+            Self::Known(encoding)
+                if ![UTF_8, UTF_16LE, UTF_16BE].contains(encoding)
+                    && text.contains(char::REPLACEMENT_CHARACTER) =>
+            {
+                return Err(Refusal::NotText {
+                    encoding: encoding.name(),
+                });
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Decides by the records so far.
+    pub fn settle(&mut self, notes: &mut Notes) -> Result<(), Error> {
+        let Self::Other { line, sample } = self else {
+            return Ok(());
+        };
+        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+        detector.feed(&sample[..sample.len().min(SAMPLE_BYTES_MAX)], false);
+        let guess = |country| detector.guess(country, Utf8Detection::Deny);
+        let (line, likely) = (*line, guess(None));
+        let text = read_as(WINDOWS_1252, sample);
+        let agrees = |encoding| read_as(encoding, sample) == text;
+        let first_word = |encoding| {
+            excerpt(
+                accented_words(&read_as(encoding, sample))
+                    .next()
+                    .unwrap_or_default(),
+            )
+        };
+        if !agrees(guess(Some(WESTERN_COUNTRY))) || is_garbled(&text) {
+            // The detector does not know that of old Macs, in which their Excel saves.
+            let likely = if agrees(likely) { MACINTOSH } else { likely };
+            return Err(Error::OtherEncoding {
+                line,
+                likely: likely.name(),
+                word: first_word(likely),
+            });
+        }
+        let taken = format!(
+            "the text is read as Windows-1252 (line {line}: '{}')",
+            first_word(WINDOWS_1252)
+        );
+        match agrees(likely) {
+            true => notes.note(format_args!("{taken}; --encoding names another")),
+            false => notes.warn(format_args!(
+                "{taken}; if its letters are wrong, try --encoding {}",
+                likely.name()
+            )),
+        }
+        *self = Self::Windows1252;
+        Ok(())
+    }
+}
+
+fn accented_words(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|letter: char| letter.is_ascii() && !letter.is_ascii_alphabetic());
+    words.filter(|word| !word.is_ascii())
+}
+
+/// Whether more than a third of the words with accents are such as no Western language has: `Èâàí`, `Wa³êsa`, `cafŽ`.
+fn is_garbled(text: &str) -> bool {
+    let is_odd = |word: &&str| {
+        let letters: Vec<char> = word.chars().collect();
+        let is_accented = |letter: &char| !letter.is_ascii() && letter.is_alphabetic();
+        let has_sign_inside = |three: &[char]| {
+            three[0].is_alphabetic()
+                && three[2].is_alphabetic()
+                && !three[1].is_alphabetic()
+                && !SIGNS_IN_WORDS.contains(three[1])
+        };
+        let has_capital_inside =
+            |two: &[char]| two[0].is_alphabetic() && two[1].is_uppercase() && !two[1].is_ascii();
+        (letters.len() > 3 && letters.iter().all(is_accented))
+            || letters.windows(3).any(has_sign_inside)
+            || (letters.iter().any(char::is_ascii_lowercase)
+                && letters.windows(2).any(has_capital_inside))
+    };
+    3 * accented_words(text).filter(is_odd).count() > accented_words(text).count()
+}
+
+/// For a first look, at which nothing is refused.
+pub fn leniently(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap_or_else(|error| read_as(WINDOWS_1252, error.as_bytes()))
+}
+
+fn read_as(encoding: &'static Encoding, bytes: &[u8]) -> String {
+    encoding.decode_without_bom_handling(bytes).0.into_owned()
+}

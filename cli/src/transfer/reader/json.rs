@@ -1,0 +1,240 @@
+//! The rows of JSON: one a line, or the elements of an array. The keys of all objects are the columns.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::fmt;
+
+use encoding_rs::UTF_8;
+use kalam_link::{DataType, Value};
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use super::encoding::Decoder;
+use super::json_array::Elements;
+use super::records::{Replay, records_from};
+use super::text::{Stream, Text};
+use super::{Cell, Cells, Expected, Input, Outline, RawRow, Reader};
+use crate::transfer::error::Error;
+use crate::transfer::files::Format;
+use crate::transfer::lines::{LineEnd, Lines, RECORD_BYTES_MAX, Record};
+use crate::transfer::notes::Notes;
+use crate::transfer::refusal::Refusal;
+
+// Ten times the columns of the widest table.
+const KEYS_MAX: usize = 10_000;
+/// An input without a row in so many lines has another format.
+const LINES_BEFORE_ROW_MAX: u64 = 400_000;
+
+pub struct JsonRows {
+    records: Replay,
+    decoder: Decoder,
+    keys: Keys,
+    /// The columns of a row that is an array.
+    in_order: Vec<String>,
+    name: String,
+    length: Option<u64>,
+    /// Of the row that was read last.
+    text: String,
+}
+
+pub fn open(input: &Input, expected: Expected<'_>) -> Result<JsonRows, Error> {
+    let name = input.place.to_string();
+    let mut text = Text::open(input)?;
+    let head = text
+        .bytes
+        .until(|head| head.trim_ascii_start().contains(&b'\n'));
+    let head = head
+        .map_err(|source| input.unreadable(source))?
+        .trim_ascii_start();
+    if head.is_empty() && input.format == Format::Json {
+        return Err(Error::Empty { name });
+    }
+    let has_lines = input.format == Format::Ndjson && !is_one_array(head, expected);
+    let line_end = if head.contains(&b'\n') {
+        LineEnd::LineFeed
+    } else {
+        LineEnd::Any
+    };
+    Ok(JsonRows {
+        decoder: Decoder::new(text.encoding.or(Some(UTF_8))),
+        keys: Keys::default(),
+        in_order: expected.names(),
+        name: name.clone(),
+        length: text.length,
+        text: String::new(),
+        records: Replay::new(input, text, move |stream| {
+            if has_lines {
+                let mut lines = Lines::new(stream, name.clone(), line_end);
+                return records_from(move || next_line(&mut lines));
+            }
+            let mut elements = Elements::new(stream, name.clone());
+            records_from(move || elements.next())
+        }),
+    })
+}
+
+/// Whether what should be lines is an array of objects. A line that is an array begins so only for a JSON column.
+fn is_one_array(head: &[u8], expected: Expected<'_>) -> bool {
+    let Some(rest) = head.strip_prefix(b"[") else {
+        return false;
+    };
+    let may_be_row =
+        matches!(expected, Expected::Columns([first, ..]) if first.data_type == DataType::Json);
+    matches!(rest, [b'\r' | b'\n', ..])
+        || (rest.trim_ascii_start().starts_with(b"{") && !may_be_row)
+}
+
+/// The next line that is not blank.
+fn next_line(lines: &mut Lines<Stream>) -> Result<Option<Record>, Error> {
+    let mut bytes = Vec::new();
+    while lines.append_to(&mut bytes)? {
+        let line = lines.count;
+        if bytes.len() > RECORD_BYTES_MAX {
+            return Err(Error::LineTooLong {
+                line,
+                bytes_max: RECORD_BYTES_MAX,
+            });
+        }
+        // A byte order mark, where one file was appended to another.
+        let text = bytes
+            .strip_prefix(b"\xef\xbb\xbf")
+            .unwrap_or(&bytes)
+            .trim_ascii();
+        if !text.is_empty() {
+            return Ok(Some(Record {
+                line,
+                bytes: text.to_vec(),
+            }));
+        }
+        bytes.clear();
+    }
+    Ok(None)
+}
+
+impl Reader for JsonRows {
+    fn next(&mut self) -> Result<Option<RawRow<'_>>, Error> {
+        let Some(record) = self.records.next()? else {
+            return Ok(None);
+        };
+        let line = record.line;
+        let decoded = self.decoder.decode(record, &mut self.text);
+        let cells = decoded.and_then(|()| cells(&self.text, &self.in_order, &mut self.keys));
+        if self.keys.are_too_many() {
+            return Err(Error::TooManyKeys {
+                line,
+                keys_max: KEYS_MAX,
+            });
+        }
+        if self.keys.names.is_empty() && line > LINES_BEFORE_ROW_MAX {
+            return Err(Error::NotNdjson {
+                name: self.name.clone(),
+                lines: line,
+            });
+        }
+        Ok(Some(RawRow {
+            line,
+            input: &self.text,
+            names: &self.keys.names,
+            cells,
+        }))
+    }
+
+    fn rewind(&mut self, _: &mut Notes) -> Result<(), Error> {
+        self.records.rewind()
+    }
+
+    fn release(&mut self) {
+        self.records.release();
+    }
+
+    fn names(&self) -> &[String] {
+        &self.keys.names
+    }
+
+    fn outline(&self) -> Outline {
+        Outline {
+            length: self.length,
+            ..Outline::default()
+        }
+    }
+}
+
+fn cells<'a>(text: &'a str, in_order: &[String], keys: &mut Keys) -> Result<Cells<'a>, Refusal> {
+    let entries = if text.starts_with('[') {
+        let values: Vec<&RawValue> = serde_json::from_str(text)?;
+        let (found, wanted) = (values.len(), in_order.len());
+        if found != wanted {
+            return Err(Refusal::CellCount { found, wanted });
+        }
+        let names = in_order.iter().map(|name| JsonString(name.clone().into()));
+        names.zip(values).collect()
+    } else {
+        let mut json = serde_json::Deserializer::from_str(text);
+        let entries = json.deserialize_map(Entries)?;
+        json.end()?;
+        entries
+    };
+    let mut cells = Vec::with_capacity(entries.len());
+    for (key, value) in entries {
+        cells.push((keys.place(&key.0, cells.len()), cell(value.get())?));
+    }
+    Ok(cells)
+}
+
+fn cell(json: &str) -> Result<Cell<'_>, serde_json::Error> {
+    Ok(match json.as_bytes() {
+        b"null" => Cell::Null,
+        b"true" | b"false" => Cell::Typed(Value::Boolean(json == "true")),
+        [b'"', ..] => Cell::Text(serde_json::from_str::<JsonString<'_>>(json)?.0),
+        [b'{' | b'[', ..] => Cell::Nested(json),
+        _ => Cell::Number(json),
+    })
+}
+
+/// In the order in which they were first met.
+#[derive(Default)]
+struct Keys {
+    names: Vec<String>,
+    places: HashMap<String, usize>,
+    bytes: usize,
+}
+
+impl Keys {
+    /// `likely` is its place if all objects are alike.
+    fn place(&mut self, key: &str, likely: usize) -> usize {
+        if self.names.get(likely).is_some_and(|name| name == key) {
+            return likely;
+        }
+        if let Some(place) = self.places.get(key) {
+            return *place;
+        }
+        self.places.insert(key.to_owned(), self.names.len());
+        self.names.push(key.to_owned());
+        self.bytes += key.len();
+        self.names.len() - 1
+    }
+
+    fn are_too_many(&self) -> bool {
+        self.names.len() > KEYS_MAX || self.bytes > RECORD_BYTES_MAX
+    }
+}
+
+/// Copied only if it has escapes.
+#[derive(Deserialize)]
+struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// Reads an object in its own order, with the keys that it has twice.
+struct Entries;
+
+impl<'a> Visitor<'a> for Entries {
+    type Value = Vec<(JsonString<'a>, &'a RawValue)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Self::Value, M::Error> {
+        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+    }
+}

@@ -1,0 +1,159 @@
+//! CSV and TSV: delimiters, line ends, encodings, headers.
+
+use std::io::Write as _;
+
+use encoding_rs::{GBK, MACINTOSH, SHIFT_JIS, WINDOWS_1250, WINDOWS_1251, WINDOWS_1252};
+
+use super::{INVOICE_COLUMNS, INVOICES, MEMBERS, Table, without_header};
+
+fn with_delimiter(delimiter: &str) -> String {
+    INVOICES
+        .replace(',', delimiter)
+        .replace(&format!("é{delimiter} H"), "é, H")
+}
+
+#[tokio::test]
+async fn every_layout_gives_the_same_rows() {
+    let table = Table::with(INVOICE_COLUMNS);
+    let rows = without_header(INVOICES);
+    for text in [
+        INVOICES.to_owned(),
+        with_delimiter(";"),
+        with_delimiter("\t"),
+        with_delimiter("|"),
+        with_delimiter(", "),
+        with_delimiter(";")
+            .replace('.', ",")
+            .replace("2380", "2.380"),
+        format!("sep=~\n{}", with_delimiter("~")),
+        format!("\u{feff}{}", INVOICES.replace('\n', "\r\n")),
+        INVOICES.replace('\n', "\r"),
+        INVOICES.replace('\n', ",\n"),
+        INVOICES.replace("e\n", "e,\n"),
+        INVOICES.replace('\n', "\n\n  \n,,,,,,\n"),
+        INVOICES.replace(
+            "invoice_id,client,issued_on",
+            "Invoice ID , Client,issuedOn",
+        ),
+        format!("Client\nAll \"open\" invoices; 2025,,\n,,\n{INVOICES}"),
+    ] {
+        table.import("in.csv", &text).gives(rows);
+        table.import("- --format csv", &text).gives(rows);
+    }
+    table
+        .import("in.csv", format!("Report\n{INVOICES}"))
+        .says("line 2 is the header");
+    table
+        .import("in.csv --no-header --skip-lines 1", with_delimiter(";"))
+        .gives(rows);
+    table.import("in.csv", rows).fails("--no-header");
+}
+
+#[tokio::test]
+async fn tsv_needs_no_quoting() {
+    let table =
+        Table::with("id INT PRIMARY KEY, full_name TEXT, born DATE, wakes_at TIME, height DOUBLE");
+    table
+        .import("in.TSV", MEMBERS)
+        .gives(&without_header(MEMBERS).replace('\t', ","));
+    table
+        .import("in.tsv", "id\tfull_name\n1\t5\" disk\n")
+        .gives("1,\"5\"\" disk\",,,\n");
+}
+
+#[tokio::test]
+async fn utf_16_and_windows_1252_are_found() {
+    let table = Table::with(INVOICE_COLUMNS);
+    let rows = without_header(INVOICES);
+    for text in [INVOICES.to_owned(), format!("\u{feff}{INVOICES}")] {
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+            table.import("in.csv", bytes).gives(rows);
+        }
+    }
+    table
+        .import("in.csv", WINDOWS_1252.encode(INVOICES).0)
+        .gives(rows)
+        .says("Windows-1252 (line 2: 'Bäckerei')");
+}
+
+#[tokio::test]
+async fn other_encodings_have_to_be_named() {
+    let table = Table::with("id INT PRIMARY KEY, v TEXT");
+    for (encoding, word) in [
+        (WINDOWS_1251, "Нижний Новгород"),
+        (WINDOWS_1251, "Иван"),
+        (WINDOWS_1250, "Wałęsa"),
+        (MACINTOSH, "Zoë Müller café"),
+        (GBK, "北京市朝阳区"),
+        (SHIFT_JIS, "東京タワー"),
+    ] {
+        let text = format!("id,v\n1,{word}\n");
+        let bytes = encoding.encode(&text).0;
+        table.import("in.csv", &bytes).fails("--encoding");
+        table
+            .import(&format!("in.csv --encoding {}", encoding.name()), &bytes)
+            .gives(without_header(&text));
+    }
+    table
+        .import("in.csv", b"id,v\n1,\xff\n2,\xc3\xa9\n")
+        .fails_with_rows("2,é\n")
+        .says("line 2: it is not text in UTF-8");
+    table
+        .import("in.csv --encoding gbk", b"id,v\n1,\xff\n")
+        .fails("not text in GBK");
+}
+
+#[tokio::test]
+async fn packed_files_are_unpacked_and_a_cut_one_stores_nothing() {
+    let table = Table::with(INVOICE_COLUMNS);
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(INVOICES.as_bytes()).unwrap();
+    let zstd = zstd::encode_all(INVOICES.as_bytes(), 1).unwrap();
+    for (name, bytes) in [("in.csv.gz", gzip.finish().unwrap()), ("in.csv.zst", zstd)] {
+        table.import(name, &bytes).gives(without_header(INVOICES));
+        table
+            .import("- --format csv", &bytes)
+            .gives(without_header(INVOICES));
+        table
+            .import(name, &bytes[..bytes.len() - 4])
+            .fails("cannot read");
+    }
+    let endless = format!("{INVOICES}{}", "x".repeat(17 << 20));
+    table
+        .import(
+            "in.csv.zst",
+            zstd::encode_all(endless.as_bytes(), 1).unwrap(),
+        )
+        .fails("line 5: the record has more than");
+}
+
+#[tokio::test]
+async fn nothing_is_left_out_or_shifted_without_a_word() {
+    let table = Table::with("id INT PRIMARY KEY, name TEXT, note TEXT");
+    table
+        .import("in.csv", "id,nmae,note\n1,a,b\n")
+        .gives("1,,b\n")
+        .says("no such column: `nmae`; the input has nothing for `name`");
+    table
+        .import("in.csv", ",id\n0,1\n")
+        .gives("1,,\n")
+        .says("no name: column 1");
+    table
+        .import("in.csv", "_id,id\n7,1\n")
+        .gives("1,,\n")
+        .says("`_id`");
+    table
+        .import("in.csv", "id,name,Name\n1,a,b\n")
+        .fails("`name` stands twice");
+    table
+        .import("in.csv", "id,name,note\n1,Doe, Jo,\n2, b ,\n")
+        .fails_with_rows("2, b ,\n")
+        .says("line 2: 4 fields instead of 3");
+    table
+        .import("in.csv", "id,name,note\n1,Doe, Jo,\n")
+        .fails("4 fields instead of 3");
+    table
+        .import("in.csv --sheet one", "id\n1\n")
+        .fails("--sheet does not apply to CSV");
+}

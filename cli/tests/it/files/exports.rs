@@ -1,0 +1,64 @@
+//! Exports that a spreadsheet or a lenient import could take for something else.
+
+use super::Table;
+
+fn exported(table: &Table, options: &[&str]) -> String {
+    let export = ["export", "--query", "SELECT * FROM t ORDER BY 1"];
+    table.node.run(&[&export, options].concat()).ok().stdout
+}
+
+#[tokio::test]
+async fn formulas_stay_text_for_excel_and_come_back_as_they_were() {
+    let table = Table::with("id INT PRIMARY KEY, v TEXT, n DOUBLE");
+    let rows = "1,=1+1,-2.5\n2,'@a,-Infinity\n3,'tis;=1,\n4,-1,\n";
+    table.import("in.csv --no-header", rows).gives(rows);
+    let file = exported(&table, &["--excel"]);
+    assert_eq!(
+        file,
+        "\u{feff}id,v,n\r\n1,'=1+1,-2.5\r\n2,''@a,'-Infinity\r\n3,\"'tis;=1\",\r\n4,'-1,\r\n"
+    );
+    table.import("in.csv --excel", &file).gives(rows);
+    table.import("in.csv", &file).says("--excel takes it off");
+    let header = table
+        .node
+        .run(&["-c", r#"\copy (SELECT 1 AS "=a") to stdout (excel)"#])
+        .ok();
+    assert_eq!(header.stdout, "\u{feff}'=a\r\n1\r\n");
+    for file in ["out.xlsx", "out.json"] {
+        let ran = table.node.run(&["export", "t", "--excel", "--to", file]);
+        assert!(
+            ran.code == Some(1) && ran.stderr.contains("--excel"),
+            "{ran:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn values_that_look_like_other_units_come_back_equal() {
+    let table = Table::with(
+        "id INT PRIMARY KEY, at TIMESTAMP, day DATE, clock TIME, n DECIMAL(6,3), v TEXT",
+    );
+    let rows = "1,1970-01-21T06:06:40,2095-06-17,00:00:00.001830,1.234, n/a;| \n";
+    table.import("in.csv --no-header", rows).gives(rows);
+    for file in [
+        "out.csv",
+        "out.tsv",
+        "out.ndjson",
+        "out.json",
+        "out.parquet",
+    ] {
+        exported(&table, &["--to", file]);
+        table
+            .import(file, std::fs::read(table.node.path(file)).unwrap())
+            .gives(rows);
+    }
+}
+
+#[tokio::test]
+async fn a_row_of_nulls_comes_back_where_the_table_holds_one() {
+    let table = Table::with("id INT PRIMARY KEY DEFAULT 1, a TEXT, b INT");
+    table
+        .import("in.csv", "a,b\n,\n")
+        .gives("1,,\n")
+        .says("rows without any value");
+}

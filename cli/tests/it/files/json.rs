@@ -1,0 +1,81 @@
+//! JSON, as lines and as an array.
+
+use super::{READINGS, RECIPES, Table};
+
+#[tokio::test]
+async fn lines_and_arrays_give_the_same_rows_under_either_name() {
+    let table = Table::with(
+        "id INT PRIMARY KEY, station TEXT, at DATETIME, level DECIMAL(8,3), samples INT",
+    );
+    let rows = "1,Zürich Süd,2025-01-15T06:00:00Z,-3.250,12\n2,Tromsø,2025-07-01T12:30:45Z,1204.500,\n\
+        3,Cádiz,2025-10-26T01:59:59Z,0.125,3\n";
+    for text in [
+        READINGS.to_owned(),
+        READINGS.replace('\n', "\r"),
+        READINGS
+            .replace(":12}", ":12.0}")
+            .replace("\"2025-01-15T06:00:00Z\"", "1736920800000"),
+        format!("[{}]", READINGS.trim().replace('\n', ",")),
+    ] {
+        table.import("in.jsonl", &text).gives(rows);
+        table.import("in.json", &text).gives(rows);
+    }
+}
+
+#[tokio::test]
+async fn nested_values_go_into_json_columns_and_faults_have_their_line() {
+    let table = Table::with(
+        "id INT PRIMARY KEY, title TEXT, steps TEXT, cost DECIMAL(6,2), added DATE, extras JSON",
+    );
+    let first = "1,Crème brûlée,\"Heat the cream.\nAdd \"\"real\"\" vanilla [1}.\",4.75,2025-02-14,\"{\"\"minutes\"\":[20,45]}\"\n";
+    let second = "2,Käsespätzle,\"Scrape, boil\nand bake.\",12.10,2025-09-03,\n";
+    table
+        .import("in.json", RECIPES)
+        .gives(&[first, second].concat());
+    table
+        .import("in.json", RECIPES.replace("12.1", "12 1"))
+        .fails_with_rows(first)
+        .says("line 10: ");
+    table
+        .import("in.json", RECIPES.replace("\n]", ""))
+        .fails("line 1: the bracket");
+    table
+        .import("in.json", format!("{{\"data\": {RECIPES}}}"))
+        .fails("jq .KEY");
+    table
+        .import("in.json", RECIPES.replace('\n', "\r"))
+        .gives(&[first, second].concat());
+    table.import("in.json", "[1]").fails("is no JSON object");
+}
+
+#[tokio::test]
+async fn objects_may_have_different_keys() {
+    let table = Table::with("id INT PRIMARY KEY, a TEXT DEFAULT 'a', b TEXT DEFAULT 'b'");
+    let text = "{\"id\":1,\"a\":7}\n{\"b\":\"x\",\"ID\":2,\"c\":0}\n{\"id\":3}\n";
+    for arguments in ["in.jsonl", "- --format ndjson --batch-rows 1"] {
+        table
+            .import(arguments, text)
+            .gives("1,7,b\n2,,x\n3,,b\n")
+            .says("no such column: `c`");
+    }
+    table
+        .import("in.jsonl", "{\"id\":1,\"id\":2}")
+        .fails("two values for `id`");
+    let keys: String = (0..=10_000)
+        .map(|key| format!("{{\"{key}\":0}}\n"))
+        .collect();
+    table.import("in.jsonl", keys).fails("10000 different keys");
+}
+
+#[tokio::test]
+async fn the_numbers_of_the_protocol_keep_their_meaning() {
+    let table = Table::with("id INT PRIMARY KEY, at TIMESTAMP, day DATE");
+    table
+        .import(
+            "in.jsonl",
+            "[1,1750000000000000,20254]\n[2,172800000000,47482]\n",
+        )
+        .gives("1,2025-06-15T15:06:40,2025-06-15\n2,1970-01-03T00:00:00,2100-01-01\n")
+        .says("at: '172800000000' in line 2 is read as microseconds")
+        .says("day: '47482' in line 2 is read as days");
+}

@@ -1,0 +1,69 @@
+//! When a state file stays, and what it is good for.
+
+use kalam_link::{Json, SqlRequest, Transport, json};
+
+use super::Table;
+
+const GIVING_UP: &str = "--max-rejects 0 --batch-rows 1 --in-flight 1";
+
+#[tokio::test]
+async fn a_run_that_stored_nothing_leaves_no_state_and_a_mended_file_is_a_new_one() {
+    let table = Table::with("id INT PRIMARY KEY, v VARCHAR(1)");
+    let (arguments, state) = (
+        format!("in.csv {GIVING_UP}"),
+        table.node.path("in.csv.import-state"),
+    );
+    table
+        .import(&arguments, "id,v\n1,long\n")
+        .fails("--max-rejects");
+    assert!(!state.exists());
+    table
+        .import(&arguments, "id,v\n1,a\n2,long\n")
+        .fails_with_rows("1,a\n");
+    assert!(state.exists());
+    table
+        .import(&arguments, "id,v\n1,a\n2,b\n")
+        .gives("1,a\n2,b\n")
+        .says("begins anew");
+    assert!(!state.exists());
+}
+
+#[tokio::test]
+async fn a_state_without_options_for_reading_is_resumed_with_the_same_statements() {
+    let table = Table::with("id INT PRIMARY KEY, day DATE");
+    let text = "{\"id\":1,\"day\":1}\nbroken\n{\"id\":2,\"day\":2}\n";
+    let arguments = format!("in.jsonl {GIVING_UP}");
+    table
+        .import(&arguments, text)
+        .fails_with_rows("1,1970-01-02\n");
+    let path = table.node.path("in.jsonl.import-state");
+    let mut state: Json = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    state["plan"].as_object_mut().unwrap().remove("reading");
+    state["plan"]["csv"] = json!({"no_header": false, "delimiter": ",", "null": ""});
+    std::fs::write(path, state.to_string()).unwrap();
+    let on_its_way = SqlRequest {
+        sql: r#"INSERT INTO t ("day", "id") VALUES ($1,$2)"#.to_owned(),
+        params: Some(vec![json!(2), json!(2)]),
+        request_id: Some(format!("{}-2", state["import_id"].as_str().unwrap())),
+        ..SqlRequest::default()
+    };
+    table
+        .node
+        .client
+        .request(on_its_way, Transport::Http)
+        .await
+        .unwrap();
+    let ran = table.node.run(&[
+        "import",
+        "in.jsonl",
+        "--into",
+        "t",
+        "--batch-rows",
+        "1",
+        "--resume",
+    ]);
+    assert!(
+        ran.stderr.starts_with("imported 2 rows into t, 1 refused"),
+        "{ran:?}"
+    );
+}
