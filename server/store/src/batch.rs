@@ -169,10 +169,16 @@ impl Batch {
         }
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
-        self.inner
-            .database
+        let database = &self.inner.database;
+        // Asked before: afterwards it may count a later commit of another thread, which is not synced.
+        let reached = database.latest_sequence_number() + writes.len() as u64;
+        database
             .write_opt(writes, &options)
-            .map_err(Error::from_write)
+            .map_err(Error::from_write)?;
+        if sync == Sync::Yes {
+            self.inner.note_synced(reached);
+        }
+        Ok(())
     }
 
     fn set(&mut self, family: Family, key: Vec<u8>, entry: Option<Vec<u8>>) {

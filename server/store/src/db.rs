@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::key;
 use crate::meta::{self, AtRisk};
 use crate::snapshot::Snapshot;
+use crate::synced::SyncedMark;
 use crate::wal::{self, Damage};
 
 /// Column families are made once, at the start: no lock is needed to find one.
@@ -157,9 +158,17 @@ pub struct Store {
 pub(crate) struct Inner {
     pub(crate) database: Database,
     cache: Cache,
+    /// `None` for a database that is in memory or only read.
+    synced: Option<SyncedMark>,
 }
 
 impl Inner {
+    pub(crate) fn note_synced(&self, sequence: u64) {
+        if let Some(synced) = &self.synced {
+            synced.raise(sequence);
+        }
+    }
+
     pub(crate) fn family(&self, family: Family) -> &ColumnFamily {
         self.database
             .cf_handle(family.name())
@@ -172,24 +181,44 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::DamagedLog`] or [`Error::MissingLog`] if acknowledged commits cannot be read any more:
+    /// [`Error::DamagedLog`], [`Error::ShortLog`] or [`Error::MissingLog`] if acknowledged commits cannot be read any more:
     /// [`recover`](Self::recover) opens it without them.
     pub fn open(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         check_files(dir)?;
-        if let Some(damage) = wal::damage(dir).map_err(|source| folder_error(dir, source))? {
+        Self::check_log(dir, options)?;
+        Self::open_in(dir, options, &database_options(options))
+    }
+
+    /// Refuses a log that has lost synced commits. Changes nothing on the disk, so that a copy can still mend it.
+    fn check_log(dir: &Path, options: &StoreOptions) -> Result<(), Error> {
+        let synced = SyncedMark::read(dir).map_err(|source| folder_error(dir, source))?;
+        let log = wal::inspect(dir).map_err(|source| folder_error(dir, source))?;
+        if log.damage.is_none() && log.last_sequence >= synced {
+            return Ok(());
+        }
+        // What the log lacks may be in the other files.
+        let replayed = Self::open_read_only(dir, options)?;
+        let is_short = replayed.inner.database.latest_sequence_number() < synced;
+        if let Some(damage) = log.damage {
+            let at_risk = meta::AT_RISK.get(&replayed.snapshot(), &meta::Whole)?;
             // When the machine dies, parts of what was not synced may reach the disk without what is before them.
-            let was_at_risk = match Self::at_risk(dir, options)? {
+            let was_at_risk = match at_risk.unwrap_or_default() {
                 AtRisk::Nothing => false,
                 AtRisk::Streams | AtRisk::Everything => !damage.was_synced,
             };
             let Damage { path, offset, .. } = damage;
-            if was_at_risk {
+            if was_at_risk && !is_short {
                 tracing::warn!(path = %path.display(), offset, "the log ends here: later commits were not synced");
             } else {
                 return Err(Error::DamagedLog { path, offset });
             }
         }
-        Self::open_in(dir, options, &database_options(options))
+        if is_short {
+            return Err(Error::ShortLog {
+                path: dir.to_owned(),
+            });
+        }
+        Ok(())
     }
 
     /// Opens the database in `dir` up to the first damage of its log. What follows that is lost, and the log is gone
@@ -212,8 +241,7 @@ impl Store {
         Ok(store)
     }
 
-    /// Which commits the last run answered before they were synced. Changes nothing on the disk.
-    fn at_risk(dir: &Path, options: &StoreOptions) -> Result<AtRisk, Error> {
+    fn open_read_only(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         let (settings, cache) = (database_options(options), cache(options));
         let database = Database::open_cf_descriptors_read_only(
             &settings,
@@ -222,11 +250,17 @@ impl Store {
             false,
         )
         .map_err(|source| open_error(dir, source))?;
-        let store = Self {
-            inner: Arc::new(Inner { database, cache }),
-        };
-        let at_risk = meta::AT_RISK.get(&store.snapshot(), &meta::Whole)?;
-        Ok(at_risk.unwrap_or_default())
+        Ok(Self::new(database, cache, None))
+    }
+
+    fn new(database: Database, cache: Cache, synced: Option<SyncedMark>) -> Self {
+        Self {
+            inner: Arc::new(Inner {
+                database,
+                cache,
+                synced,
+            }),
+        }
     }
 
     /// A database that is gone when it is closed. For tests.
@@ -239,16 +273,17 @@ impl Store {
         let options = StoreOptions::default();
         let mut settings = database_options(&options);
         settings.set_env(&env);
-        Self::open_in(dir, &options, &settings)
+        let (database, cache) = open_database(dir, &options, &settings)?;
+        let store = Self::new(database, cache, None);
+        store.check_format(dir)?;
+        Ok(store)
     }
 
     fn open_in(dir: &Path, options: &StoreOptions, settings: &Options) -> Result<Self, Error> {
-        let cache = cache(options);
-        let database = Database::open_cf_descriptors(settings, dir, families(options, &cache))
-            .map_err(|source| open_error(dir, source))?;
-        let store = Self {
-            inner: Arc::new(Inner { database, cache }),
-        };
+        let (database, cache) = open_database(dir, options, settings)?;
+        let synced = SyncedMark::begin(dir, database.latest_sequence_number())
+            .map_err(|source| folder_error(dir, source))?;
+        let store = Self::new(database, cache, Some(synced));
         store.check_format(dir)?;
         Ok(store)
     }
@@ -282,10 +317,11 @@ impl Store {
 
     /// Makes every commit so far durable.
     pub fn sync_wal(&self) -> Result<(), Error> {
-        self.inner
-            .database
-            .flush_wal(true)
-            .map_err(Error::from_write)
+        let database = &self.inner.database;
+        let reached = database.latest_sequence_number();
+        database.flush_wal(true).map_err(Error::from_write)?;
+        self.inner.note_synced(reached);
+        Ok(())
     }
 
     /// Writes what is in memory to files, so that the next start has no log to replay.
@@ -342,6 +378,17 @@ impl Store {
     }
 }
 
+fn open_database(
+    dir: &Path,
+    options: &StoreOptions,
+    settings: &Options,
+) -> Result<(Database, Cache), Error> {
+    let cache = cache(options);
+    let database = Database::open_cf_descriptors(settings, dir, families(options, &cache))
+        .map_err(|source| open_error(dir, source))?;
+    Ok((database, cache))
+}
+
 /// What the file `CURRENT` says until the first start has made a log.
 const FIRST_MANIFEST: &[u8] = b"MANIFEST-000001\n";
 
@@ -391,7 +438,7 @@ fn database_options(options: &StoreOptions) -> Options {
     // All families together: else a row would be in files while its key is in an old log only, and damage there would
     // part them.
     settings.set_atomic_flush(true);
-    // A log that is still needed cannot be missing or become shorter without a word.
+    // A closed log that is still needed cannot be missing or become shorter without a word.
     settings.set_track_and_verify_wals_in_manifest(true);
     // An idle server does nothing: no periodic statistics.
     settings.set_stats_dump_period_sec(0);

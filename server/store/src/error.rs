@@ -36,6 +36,12 @@ pub enum Error {
     )]
     MissingLog { path: PathBuf },
     #[error(
+        "data folder {} lacks a part of the write-ahead log: it ends before writes that were acknowledged; bring it back \
+         from a copy, or start with --recover, which keeps what is there",
+        path.display()
+    )]
+    ShortLog { path: PathBuf },
+    #[error(
         "data folder {} lacks the file CURRENT, as a copy does that was broken off; copy all of it again",
         path.display()
     )]
@@ -79,6 +85,7 @@ impl Error {
             Self::DiskFull(_) => ErrorCode::DiskFull,
             Self::DamagedLog { .. }
             | Self::MissingLog { .. }
+            | Self::ShortLog { .. }
             | Self::Incomplete { .. }
             | Self::Corrupt { .. }
             | Self::UnknownSchema { .. } => ErrorCode::DataCorrupt,

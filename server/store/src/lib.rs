@@ -16,6 +16,7 @@ pub mod requests;
 pub mod row_codec;
 mod snapshot;
 pub mod stream;
+mod synced;
 mod wal;
 
 #[cfg(test)]

@@ -24,6 +24,14 @@ const LOG_DATA: u8 = 3;
 /// What RocksDB adds to a checksum, so that one of data with checksums in it differs from these.
 const MASK: u32 = 0xa282_ead8;
 
+/// What the logs of a database hold.
+pub(crate) struct Findings {
+    /// The first one.
+    pub damage: Option<Damage>,
+    /// Where the last whole commit ends; 0 without one.
+    pub last_sequence: u64,
+}
+
 /// Where a log is broken although commits follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
@@ -61,8 +69,8 @@ fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(logs)
 }
 
-/// The first damage in the logs of the database in `dir`. Reads all of them, no more than a replay does.
-pub(crate) fn damage(dir: &Path) -> io::Result<Option<Damage>> {
+/// Looks through the logs of the database in `dir`. Reads all of them, no more than a replay does.
+pub(crate) fn inspect(dir: &Path) -> io::Result<Findings> {
     let logs = logs(dir)?;
     let mut reader = LogReader::default();
     for (log, (_, path)) in logs.iter().enumerate() {
@@ -73,11 +81,16 @@ pub(crate) fn damage(dir: &Path) -> io::Result<Option<Damage>> {
             Err(error) => return Err(error),
         }
     }
-    Ok(reader.missing.map(|place| Damage {
+    let damage = reader.missing.map(|place| Damage {
         path: logs[place.log].1.clone(),
         offset: place.offset,
         was_synced: reader.was_synced,
-    }))
+    });
+    let last_sequence = reader.next.unwrap_or(0).saturating_sub(1);
+    Ok(Findings {
+        damage,
+        last_sequence,
+    })
 }
 
 /// Where a record begins: in the how manieth log, at which byte.

@@ -229,6 +229,8 @@ async fn i3_a_cut_log_gives_the_state_after_a_whole_number_of_commands() {
             .open(log_of(&dead))
             .unwrap();
         log.set_len(random.below(log_bytes)).unwrap();
+        // The machine may have died at any point of the log, also before its first fsync was noted.
+        fs::remove_file(dead.join("SYNCED")).unwrap();
         let store = Store::open(&dead, &StoreOptions::default()).unwrap();
         let found = dump(&store);
         let state = states.iter().position(|state| *state == found);

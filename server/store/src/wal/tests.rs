@@ -14,6 +14,15 @@ fn open(folder: &TempDir) -> Result<Store, Error> {
     Store::open(folder.path(), &StoreOptions::default())
 }
 
+fn damage(dir: &Path) -> io::Result<Option<Damage>> {
+    inspect(dir).map(|findings| findings.damage)
+}
+
+/// The machine died before the note of the last fsync reached the disk, or before that fsync ended.
+fn lose_synced_mark(folder: &TempDir) {
+    fs::remove_file(folder.path().join(crate::synced::FILE_NAME)).unwrap();
+}
+
 fn log(folder: &TempDir) -> PathBuf {
     let files = fs::read_dir(folder.path()).unwrap();
     let mut logs: Vec<PathBuf> = files
@@ -122,9 +131,44 @@ fn i12_the_next_run_goes_on_after_a_torn_end() {
     let folder = TempDir::new().unwrap();
     write(&folder, 0..4);
     change(&log(&folder), |bytes| bytes.truncate(bytes.len() - 1));
+    lose_synced_mark(&folder);
     write(&folder, 4..8);
     assert_eq!(damage(folder.path()).unwrap(), None);
     assert_eq!(numbers(&open(&folder).unwrap()), [0, 1, 2, 4, 5, 6, 7]);
+}
+
+#[test]
+fn i12_a_log_that_became_shorter_is_opened_on_demand_only() {
+    let folder = TempDir::new().unwrap();
+    let places = write(&folder, 0..40);
+    let path = log(&folder);
+    let whole = fs::read(&path).unwrap();
+    for length in [0, places[39].end - 1, places[38].end, places[22].start + 9] {
+        fs::write(&path, &whole[..length as usize]).unwrap();
+        let error = open(&folder).err();
+        assert!(
+            matches!(error, Some(Error::ShortLog { .. })),
+            "{length}: {error:?}"
+        );
+    }
+    drop(Store::recover(folder.path(), &StoreOptions::default()).unwrap());
+    assert_eq!(numbers(&open(&folder).unwrap()), Vec::from_iter(0..22));
+}
+
+#[test]
+fn i12_a_log_may_lose_only_what_follows_its_last_fsync() {
+    let folder = TempDir::new().unwrap();
+    let store = open(&folder).unwrap();
+    let synced = commit(&folder, &store, 1, (Family::Rows, Sync::No));
+    store.sync_wal().unwrap();
+    commit(&folder, &store, 2, (Family::Rows, Sync::No));
+    drop(store);
+    let path = log(&folder);
+    let whole = fs::read(&path).unwrap();
+    fs::write(&path, &whole[..synced.start as usize]).unwrap();
+    assert!(matches!(open(&folder), Err(Error::ShortLog { .. })));
+    fs::write(&path, &whole[..synced.end as usize]).unwrap();
+    assert_eq!(numbers(&open(&folder).unwrap()), [1]);
 }
 
 #[test]
@@ -173,6 +217,7 @@ fn opens_with_a_hole(at_risk: AtRisk, last: &[(Family, Sync)]) -> bool {
     drop(store);
     lose(&folder, &places[5]);
     assert!(damage(folder.path()).unwrap().is_some());
+    lose_synced_mark(&folder);
     match open(&folder) {
         Ok(_) => true,
         Err(Error::DamagedLog { .. }) => false,
