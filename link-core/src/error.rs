@@ -117,7 +117,8 @@ impl ErrorCode {
             | Self::InvalidSignature => 401,
             Self::PermissionDenied => 403,
             Self::TableNotFound | Self::NamespaceNotFound | Self::NotFound => 404,
-            Self::StatementTimeout => 408,
+            // Browsers send a request again after 408, and gateways after 504: earlier statements of it would run twice.
+            Self::StatementTimeout => 422,
             Self::AlreadyExists | Self::Conflict => 409,
             Self::BodyTooLarge | Self::StatementTooLarge | Self::ResultTooLarge => 413,
             Self::RateLimitExceeded => 429,

@@ -11,6 +11,16 @@ const TOKEN_CODES = new Set([
   "INVALID_CREDENTIALS",
 ]);
 
+/**
+ * Browsers send a POST again by themselves when a reused connection ends before the answer; with an id, it writes once.
+ * Pages without TLS have no `randomUUID`.
+ */
+function newRequestId(): string {
+  return btoa(
+    String.fromCharCode(...crypto.getRandomValues(new Uint8Array(15))),
+  );
+}
+
 /** Runs statements over HTTP. A token that was refused is renewed once. */
 export async function runQuery(
   http: Http,
@@ -24,7 +34,7 @@ export async function runQuery(
     sql,
     params: params?.length ? params.map(toCell) : undefined,
     namespace_id: namespace,
-    request_id: requestId,
+    request_id: requestId ?? newRequestId(),
   });
   const token = await unlessAborted(tokens.get("use"), signal);
   try {

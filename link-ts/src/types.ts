@@ -107,7 +107,7 @@ export interface QueryOptions {
   signal?: AbortSignal;
   /** Namespace of names without one. */
   namespace?: string;
-  /** Makes a write repeatable: a repeated one with the same id returns the first answer. */
+  /** Makes a write repeatable: a repeated one with the same id returns the first answer. By default each call has a new one. */
   requestId?: string;
 }
 

@@ -79,8 +79,7 @@ export function toCell(value: unknown): unknown {
   if (typeof value === "bigint") return value.toString();
   if (typeof value === "number" && !Number.isFinite(value))
     return String(value);
-  // That of a date which is none is refused.
-  if (value instanceof Date) return toCell(value.getTime() * MICROS_PER_MILLI);
+  if (value instanceof Date) return dateCell(value);
   if (value instanceof Uint8Array) return Array.from(value);
   if (value instanceof DataView)
     return Array.from(
@@ -93,6 +92,17 @@ export function toCell(value: unknown): unknown {
   if (typeof value === "object" && value !== null)
     return JSON.stringify(value, inside);
   return value;
+}
+
+/** Microseconds of these first weeks of 1970 can look like another unit, which the server refuses. */
+const AMBIGUOUS_MS = { from: 36, until: Date.UTC(1970, 2) };
+
+/** That of a date which is none is refused. */
+function dateCell(date: Date): unknown {
+  const ms = date.getTime();
+  return ms >= AMBIGUOUS_MS.from && ms < AMBIGUOUS_MS.until
+    ? date.toISOString()
+    : toCell(ms * MICROS_PER_MILLI);
 }
 
 /** One of an array, where an object stands as itself: its text would be text in the JSON column too. */

@@ -290,6 +290,29 @@ test("a hidden page that lost its connection goes on when it is looked at", asyn
   await proxy.stop();
 });
 
+test("a write that the browser sends again by itself is stored once", async () => {
+  const proxy = new FaultyProxy(server.url);
+  await proxy.start();
+  proxy.losesAnswerWith = "Inserted 1 row";
+  const page = await chat();
+  const stored = await page.evaluate(
+    async ([url, password]) => {
+      const auth = link.Auth.basic("root", password);
+      const own = link.createClient({ url, auth });
+      await own.query(
+        "CREATE TABLE web.once (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT)",
+      );
+      await own.insert("web.once", { body: "once" });
+      return (await own.query("SELECT body FROM web.once")).rows();
+    },
+    [proxy.url, server.password] as const,
+  );
+  expect(proxy.losesAnswerWith).toBeUndefined();
+  expect(stored).toEqual([{ body: "once" }]);
+  await page.close();
+  await proxy.stop();
+});
+
 test("a page goes on through a restart of the server", async () => {
   const page = await chat();
   await follow(page);

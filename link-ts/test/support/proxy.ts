@@ -13,6 +13,8 @@ export class FaultyProxy {
   readonly #sockets = new Set<Socket>();
   /** New connections are closed at once. */
   isRefusing = false;
+  /** The next answer with this text is lost with its connection. */
+  losesAnswerWith: string | undefined;
   #isSilent = false;
   url = "";
 
@@ -58,7 +60,13 @@ export class FaultyProxy {
     ] as const) {
       this.#sockets.add(from);
       from.setNoDelay(true);
-      from.on("data", (chunk) => to.write(chunk));
+      from.on("data", (chunk) => {
+        const lost = this.losesAnswerWith;
+        if (from === far && lost !== undefined && chunk.includes(lost)) {
+          this.losesAnswerWith = undefined;
+          from.destroy();
+        } else to.write(chunk);
+      });
       from.on("error", () => {});
       from.on("close", () => {
         this.#sockets.delete(from);

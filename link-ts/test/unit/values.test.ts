@@ -49,6 +49,7 @@ test("values become cells that lose nothing", () => {
   expect(toCell(2n ** 63n - 1n)).toBe("9223372036854775807");
   expect(toCell(Number.NaN)).toBe("NaN");
   expect(toCell(new Date(5))).toBe(5_000);
+  expect(toCell(new Date("1970-01-20"))).toBe("1970-01-20T00:00:00.000Z");
   expect(toCell(new Date("no date"))).toBe("NaN");
   expect(toCell(Uint8Array.of(1, 2))).toEqual([1, 2]);
   expect(toCell(new DataView(Uint8Array.of(1, 2).buffer, 1))).toEqual([2]);

@@ -180,7 +180,12 @@ impl Engine {
     pub async fn write(&self, command: WriteCommand) -> Result<Applied, Error> {
         self.drawn
             .note(&self.store, self.snowflakes.reached(), command.time)?;
-        let bytes = command.encoded_bytes();
+        // The answer is bounded as a result: a request id does not make a write too large.
+        let answer_bytes = command
+            .request
+            .as_ref()
+            .map_or(0, |request| request.answer.len());
+        let bytes = command.encoded_bytes() - answer_bytes;
         if bytes > COMMAND_BYTES_MAX {
             return Err(Error::StatementTooLarge {
                 bytes,

@@ -248,7 +248,7 @@ async fn a_statement_that_takes_too_long_is_cancelled() {
         let answer = Answer::of(request).await;
         assert_eq!(
             answer.refusal(),
-            (408, "STATEMENT_TIMEOUT".to_owned()),
+            (422, "STATEMENT_TIMEOUT".to_owned()),
             "{accept}: {}",
             answer.text()
         );

@@ -148,3 +148,12 @@ async fn a_write_that_failed_is_tried_anew() {
     assert_eq!(count(&node).await, "1");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_answer_that_is_kept_does_not_count_as_written() {
+    let node = prepared().await;
+    let sql = "INSERT INTO app.t (body) SELECT repeat('x', 100000) FROM generate_series(1, 90) RETURNING body";
+    let request = json!({"sql": sql, "request_id": "large"});
+    assert_eq!(node.answer("root", &request).await.status, 200);
+    assert_eq!(count(&node).await, "90");
+}
