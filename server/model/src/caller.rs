@@ -80,13 +80,10 @@ impl Caller {
     /// The slice of `table` that the caller writes.
     pub fn may_write(&self, table: &TableDef) -> Result<Scope, Denied> {
         let scope = self.may_read(table)?;
-        let allowed = match table.kind {
-            TableKind::User | TableKind::Stream => true,
-            TableKind::Shared => {
-                self.role >= Role::Service || table.options.write_level == WriteLevel::Public
-            }
-        };
-        if allowed {
+        // EXECUTE AS, which no plain user may run, is a service's only way into the slice of a user.
+        let is_service =
+            self.role >= Role::Service || (self.actor.is_some() && !table.has_one_scope());
+        if is_service || table.write_level() == WriteLevel::Public {
             Ok(scope)
         } else {
             Err(Denied::Forbidden)

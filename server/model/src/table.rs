@@ -39,7 +39,7 @@ pub enum AccessLevel {
     Restricted,
 }
 
-/// Who may write a SHARED table that everybody may read.
+/// Who may write a table, of those who may read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WriteLevel {
     #[default]
@@ -157,7 +157,11 @@ pub struct TableOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired_below: Option<SeqId>,
     pub access_level: AccessLevel,
+    /// As it is stored; [`TableDef::write_level`] says what holds.
     pub write_level: WriteLevel,
+    /// Whether a statement named it. Records hold `Service` also where none did.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub write_level_is_set: bool,
     pub use_user_storage: bool,
 }
 
@@ -178,6 +182,7 @@ impl Default for TableOptions {
             expired_below: None,
             access_level: AccessLevel::default(),
             write_level: WriteLevel::default(),
+            write_level_is_set: false,
             use_user_storage: false,
         }
     }
@@ -236,6 +241,16 @@ impl TableDef {
     #[must_use]
     pub fn is_key(&self, column: ColumnId) -> bool {
         self.primary_key.contains(&column)
+    }
+
+    /// Who writes. Unless a statement said otherwise: services a SHARED table, everybody the other kinds.
+    #[must_use]
+    pub fn write_level(&self) -> WriteLevel {
+        if self.kind == TableKind::Shared || self.options.write_level_is_set {
+            self.options.write_level
+        } else {
+            WriteLevel::Public
+        }
     }
 
     /// True if all callers see the same rows.

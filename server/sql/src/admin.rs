@@ -13,11 +13,11 @@ pub(crate) fn create_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     if input.is("IF NOT EXISTS") {
         return Err(Error::unsupported("IF NOT EXISTS in CREATE USER"));
     }
-    let user = input.user()?;
-    // WITH is optional before these two.
-    if !input.is("OAUTH") && !input.is("INTERNAL") {
-        input.expect("WITH")?;
+    if input.is("WITH") {
+        return Err(input.expected("a user name"));
     }
+    let user = input.user()?;
+    input.eat("WITH");
     let authentication = authentication(input)?;
     let (mut role, mut email) = (None, None);
     loop {
@@ -29,7 +29,7 @@ pub(crate) fn create_user(input: &mut Input<'_>) -> Result<Statement, Error> {
             break;
         }
     }
-    let role = role.ok_or_else(|| input.expected("ROLE"))?;
+    let role = role.unwrap_or(Role::User);
     Ok(Statement::CreateUser(CreateUser {
         user,
         authentication,
@@ -91,7 +91,10 @@ fn read_email(input: &mut Input<'_>) -> Result<String, Error> {
 pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     input.hide();
     let user = input.user()?;
-    input.expect("SET")?;
+    // PostgreSQL writes `[WITH] PASSWORD`.
+    if !input.eat("WITH") && !input.is("PASSWORD") {
+        input.expect("SET")?;
+    }
     let change = if input.eat("PASSWORD") {
         AlterUser::Password(input.string("a password")?)
     } else if input.eat("ROLE") {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use kalam_model::name::check_new_identifier;
-use kalam_model::{AccessLevel, DataType, Namespace, TableKind, WriteLevel};
+use kalam_model::{AccessLevel, DataType, Namespace, TableKind};
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
@@ -126,7 +126,7 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
         deleted_retention_hours,
         ttl_seconds,
         access_level,
-        write_level,
+        write_level: _,
         use_user_storage,
     } = options;
     let is_stream = kind == TableKind::Stream;
@@ -136,10 +136,6 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
     refuse(
         deleted_retention_hours.is_some() && is_stream,
         "DELETED_RETENTION_HOURS",
-    )?;
-    refuse(
-        *write_level == Some(WriteLevel::Public) && kind != TableKind::Shared,
-        "WRITE_LEVEL",
     )?;
     refuse(
         *use_user_storage == Some(true) && kind != TableKind::User,

@@ -231,9 +231,17 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A user name in quotes, as every statement about users writes it.
+    /// A user name: a string, or an identifier, which folds like any other.
     pub fn user(&mut self) -> Result<String, Error> {
-        let name = self.string("a user name")?;
+        let name = match self.token() {
+            Token::Word(word) => {
+                let name = fold(&word.to_ident(sqlparser::tokenizer::Span::empty()));
+                self.parser.advance_token();
+                name
+            }
+            Token::SingleQuotedString(_) => self.string("a user name")?,
+            _ => return Err(self.expected("a user name")),
+        };
         match UserId::new(&name) {
             Some(_) => Ok(name),
             None => Err(Error::Invalid {

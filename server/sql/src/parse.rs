@@ -267,7 +267,7 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
         "SET" if input.eat("SET NAMESPACE") => Ok(Statement::UseNamespace {
             name: input.name("the name of a namespace")?,
         }),
-        "EXECUTE" if input.eat("EXECUTE AS USER") => execute_as(input),
+        "EXECUTE" if input.eat("EXECUTE AS") => execute_as(input),
         "REPLACE" => Err(Error::UnsupportedClause {
             clause: "REPLACE".to_owned(),
             hint: Some("write INSERT … ON CONFLICT (key) DO UPDATE SET …"),
@@ -429,8 +429,9 @@ fn transaction(input: &mut Input<'_>) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-/// After EXECUTE AS USER.
+/// After EXECUTE AS.
 fn execute_as(input: &mut Input<'_>) -> Result<Statement, Error> {
+    input.eat("USER");
     let user = input.user()?;
     input.expect_token(&Token::LParen)?;
     // A form that is not built swallows what follows it, so it must not come here.

@@ -1,7 +1,7 @@
 //! `system.tables`: tables as they are now.
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::{TableDef, TableOptions};
+use kalam_model::TableDef;
 use serde_json::json;
 
 use super::{Rows, SYSTEM, ServerTable, number, optional_text, text, time};
@@ -56,9 +56,9 @@ pub(super) fn row(table: &TableDef) -> Vec<Value> {
         number(table.schema_version),
         text(&table.options.storage_id),
         text(table.options.access_level.as_str()),
-        text(table.options.write_level.as_str()),
+        text(table.write_level().as_str()),
         Value::Boolean(table.options.use_user_storage),
-        Value::Json(options(&table.options).to_string()),
+        Value::Json(options(table).to_string()),
         Value::Json(columns(table).to_string()),
         optional_text(table.comment.clone()),
         time(table.created_at),
@@ -66,14 +66,15 @@ pub(super) fn row(table: &TableDef) -> Vec<Value> {
     ]
 }
 
-fn options(options: &TableOptions) -> serde_json::Value {
+fn options(table: &TableDef) -> serde_json::Value {
+    let options = &table.options;
     json!({
         "storage_id": options.storage_id,
         "flush_policy": options.flush_policy.map(|policy| policy.to_string()),
         "deleted_retention_hours": options.deleted_retention_hours,
         "ttl_seconds": options.ttl_seconds,
         "access_level": options.access_level.as_str(),
-        "write_level": options.write_level.as_str(),
+        "write_level": table.write_level().as_str(),
         "use_user_storage": options.use_user_storage,
     })
 }

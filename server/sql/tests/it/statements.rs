@@ -444,7 +444,7 @@ fn execute_as() {
         "EXECUTE AS USER 'bob' (SELECT 1) x",
         "EXECUTE AS USER 'bob' (SELECT 1",
         "EXECUTE AS USER 'bob' ()",
-        "EXECUTE AS USER bob (SELECT 1)",
+        "EXECUTE AS USER (SELECT 1)",
     ] {
         refused(text);
     }
