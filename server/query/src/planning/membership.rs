@@ -170,9 +170,10 @@ fn member(test: InSubquery, place: Place, schema: &DFSchema, copied: &mut usize)
     let may_be_null = expr.nullable(schema).unwrap_or(true);
     let has_nulls = subquery.subquery.schema().field(0).is_nullable();
     let is_known = !may_be_null && !has_nulls;
+    // The join needs a column on each side, and looks at the columns alone to tell whether a side may be NULL.
+    let suits_join = matches!(*expr, Expr::Column(_)) || (!may_be_null && expr.any_column_refs());
     let is_right = match place {
-        // The join needs a column on each side.
-        Place::Filter => !negated || (!reads_outer && (is_known || expr.any_column_refs())),
+        Place::Filter => !negated || (!reads_outer && (is_known || suits_join)),
         Place::Choice => !negated || is_known,
         Place::Value => is_known && !reads_outer,
     };
