@@ -53,10 +53,6 @@ impl<F: Fn(&str) -> FunctionKind> VisitorMut for Clauses<F> {
                 escape_char,
                 ..
             } => unescape(pattern, escape_char),
-            Expr::SimilarTo {
-                escape_char: Some(_),
-                ..
-            } => Err(Error::unsupported("ESCAPE after SIMILAR TO")),
             _ => Ok(()),
         };
         match settled {

@@ -148,6 +148,7 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
         .with_collect_statistics(false);
     config.options_mut().sql_parser.map_string_types_to_utf8view = false;
     config.options_mut().sql_parser.support_varchar_with_length = true;
+    config.options_mut().sql_parser.parse_float_as_decimal = true;
     // It compares what two parts of the planner say, and the physical one takes any cast for one that may give NULL.
     let execution = &mut config.options_mut().execution;
     execution.skip_physical_aggregate_schema_check = true;
@@ -183,5 +184,6 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
 fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.push(Arc::new(functions::JsonOperators));
+    planners.push(Arc::new(functions::decimals::LongFractions));
     planners
 }

@@ -157,7 +157,7 @@ pub(crate) fn wire_type(field: &ArrowField) -> DataType {
     }
 }
 
-fn wire_type_of(arrow: &ArrowType) -> DataType {
+pub(crate) fn wire_type_of(arrow: &ArrowType) -> DataType {
     match arrow {
         ArrowType::Boolean => DataType::Boolean,
         ArrowType::Int8 | ArrowType::Int16 => DataType::SmallInt,

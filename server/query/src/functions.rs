@@ -1,11 +1,20 @@
 //! Functions: DataFusion's, those of KalamDB, and bounds on what a single call may produce.
 
+pub(crate) mod decimals;
+pub(crate) mod floats;
 mod growth;
 mod ids;
+pub(crate) mod ignore_nulls;
 mod json;
+pub(crate) mod kernel;
 mod search;
+pub(crate) mod series;
 mod session;
 mod sum;
+pub(crate) mod text;
+mod time_zones;
+pub(crate) mod times;
+mod to_char;
 mod windows;
 
 use std::collections::BTreeMap;
@@ -18,6 +27,7 @@ use kalam_engine::Engine;
 use kalam_model::{Timestamp, UserId};
 
 pub(crate) use json::JsonOperators;
+use kernel::Kernel as _;
 
 /// Bytes of values that one call of a function may give for one batch.
 pub(crate) const VALUES_BYTES_MAX: usize = kalam_sql::TEXT_BYTES_MAX;
@@ -27,10 +37,22 @@ const LEFT_OUT: [&str; 3] = ["version", "input_file_name", "file_row_index"];
 
 /// The functions that are the same in every statement.
 pub(crate) fn all() -> Vec<Arc<ScalarUDF>> {
-    SessionStateDefaults::default_scalar_functions()
+    let own = [
+        floats::Float8.function(),
+        floats::ListArgument.function(),
+        series::SeriesValues.function(),
+        text::SimilarToEscape.function(),
+        time_zones::AtTimeZone.function(),
+        to_char::ToChar.function().with_aliases(["date_format"]),
+    ];
+    let mut theirs = SessionStateDefaults::default_scalar_functions();
+    theirs.retain(|function| {
+        !LEFT_OUT.contains(&function.name()) && own.iter().all(|own| own.name() != function.name())
+    });
+    theirs
         .into_iter()
-        .filter(|function| !LEFT_OUT.contains(&function.name()))
         .map(growth::bounded)
+        .chain(own.map(Arc::new))
         .collect()
 }
 

@@ -5,21 +5,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType as ArrowType, SchemaRef};
+use datafusion::catalog::TableProvider;
 use datafusion::catalog::cte_worktable::CteWorkTable;
 use datafusion::catalog::view::ViewTable;
-use datafusion::catalog::{TableFunctionArgs, TableProvider};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
-use datafusion::common::{DFSchema, DataFusionError, Result, TableReference, plan_datafusion_err};
+use datafusion::common::{DataFusionError, Result, TableReference, plan_datafusion_err};
 use datafusion::datasource::provider_as_source;
 use datafusion::execution::context::SessionState;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
-use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
     AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
     TableSource as LogicalSource, WindowUDF,
 };
-use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::sql::planner::SqlToRel;
 use datafusion::sql::sqlparser::ast;
 use kalam_engine::{Catalog, Engine, Table};
@@ -31,6 +29,7 @@ use crate::clauses::{self, FunctionKind};
 use crate::context::{Moment, StatementContext};
 use crate::error::Error;
 use crate::executor::ServerFacts;
+use crate::planning::Receiver;
 use crate::syntax::{self, Relations};
 use crate::table::{SeqColumn, TableSource};
 use crate::visible::{self, VIEW_DEPTH_MAX};
@@ -80,7 +79,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Plans a query whose names without namespace mean `namespace`.
+    /// Plans a query whose names without namespace mean `namespace`. Once its parameters are bound,
+    /// [`finish`](Self::finish) makes it ready to run.
     pub fn plan(&self, query: &ast::Query, namespace: &Namespace) -> Result<LogicalPlan, Error> {
         self.relations.set(0);
         let plan = self.plan_within(query, namespace, VIEW_DEPTH_MAX)?;
@@ -104,6 +104,13 @@ impl<'a> World<'a> {
         Ok(plan)
     }
 
+    /// Settles the types of a whole plan, with the views in it.
+    pub fn finish(&self, plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan, Error> {
+        planning::settle_types(plan, receiver)
+            .and_then(planning::agreeing_recursion)
+            .map_err(|error| self.told(error))
+    }
+
     fn plan_within(
         &self,
         query: &ast::Query,
@@ -125,14 +132,12 @@ impl<'a> World<'a> {
         let (mut query, seq) = syntax::prepare(query, &names)?;
         names.seq = seq;
         clauses::settle(&mut query, |name| self.function_kind(name))?;
-        let rounded = planning::rounded_unseen(&query);
+        syntax::spell_out(&mut query)?;
         let statement = ast::Statement::Query(Box::new(query));
         let plan = SqlToRel::new(&names)
             .sql_statement_to_plan(statement)
             .map_err(|error| self.told(error))?;
-        planning::agreeing_recursion(plan)
-            .and_then(planning::counted_copies)
-            .and_then(|plan| planning::check_digits(plan, &rounded))
+        planning::counted_copies(plan)
             .and_then(planning::own_literals)
             .map_err(|error| self.told(error))
     }
@@ -159,7 +164,10 @@ impl<'a> World<'a> {
 
     /// The columns of a view.
     pub fn view_schema(&self, view: &ViewDef) -> Result<SchemaRef, Error> {
-        Ok(self.describe(|| self.view(view, VIEW_DEPTH_MAX))?.schema())
+        let plan = self.describe(|| self.view(view, VIEW_DEPTH_MAX))?;
+        Ok(Arc::clone(
+            self.finish(plan, Receiver::Client)?.schema().inner(),
+        ))
     }
 
     /// Does something that needs the columns of tables only, and does not count among what the statement reads.
@@ -177,13 +185,13 @@ impl<'a> World<'a> {
         self.describing.get()
     }
 
-    fn view(&self, view: &ViewDef, depth: usize) -> Result<Arc<dyn TableProvider>, Error> {
+    fn view(&self, view: &ViewDef, depth: usize) -> Result<LogicalPlan, Error> {
         let query = kalam_sql::parse_query(&view.query)?;
         let mut plan = self.plan_within(&query, &view.id.namespace, depth - 1)?;
         if !view.columns.is_empty() {
             plan = renamed(plan, &view.columns).map_err(|error| self.told(error))?;
         }
-        Ok(Arc::new(ViewTable::new(plan, None)))
+        Ok(plan)
     }
 }
 
@@ -278,7 +286,10 @@ impl Names<'_> {
             Some(view)
                 if self.depth > 0 && visible::sees_view(&world.catalog, world.caller, view) =>
             {
-                world.view(view, self.depth)
+                Ok(Arc::new(ViewTable::new(
+                    world.view(view, self.depth)?,
+                    None,
+                )))
             }
             _ => Err(self.not_found(namespace, name.table())),
         }
@@ -330,29 +341,7 @@ impl ContextProvider for Names<'_> {
         name: &str,
         args: Vec<Expr>,
     ) -> Result<Arc<dyn LogicalSource>> {
-        let state = self.world.state;
-        let function = state
-            .table_functions()
-            .get(&name.to_ascii_lowercase())
-            .ok_or_else(|| plan_datafusion_err!("table function not found: `{name}`"))?;
-        let simplifier = ExprSimplifier::new(
-            SimplifyContext::builder()
-                .with_config_options(Arc::clone(state.config_options()))
-                .build(),
-        );
-        let schema = DFSchema::empty();
-        let args = args
-            .into_iter()
-            .map(|arg| {
-                simplifier
-                    .coerce(arg, &schema)
-                    .and_then(|arg| planning::checked_expr(arg, &schema))
-                    .and_then(|arg| simplifier.simplify(arg))
-            })
-            .collect::<Result<Vec<_>>>()?;
-        Ok(provider_as_source(
-            function.create_table_provider_with_args(TableFunctionArgs::new(&args, state))?,
-        ))
+        planning::table_function(name, args, self.world.state).map(provider_as_source)
     }
 
     fn create_cte_work_table(

@@ -1,9 +1,12 @@
 //! `$1`, `$2`, … of queries: JSON values become literals of the types that the query wants.
 
+mod time_places;
+
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
+use arrow::datatypes::Field as ArrowField;
 use datafusion::common::metadata::ScalarAndMetadata;
 use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::logical_expr::LogicalPlan;
@@ -27,11 +30,27 @@ pub(crate) fn plan(
     if let Some(Err(error)) = memory::add_constant(literal_bytes(query, &context.params)) {
         return Err(world.told(error));
     }
-    let open = match world.plan(query, &context.namespace) {
-        Ok(open) => open,
-        // Some functions cannot be planned with an argument of unknown type.
-        Err(_) => return world.plan(&with_literals(query, context), &context.namespace),
-    };
+    if let Ok(open) = world.plan(query, &context.namespace) {
+        return bind(world, open, query, context);
+    }
+    // Some functions cannot be planned with an argument of unknown type.
+    let partly = with_literals(query, context, &compared(query));
+    match world.plan(&partly, &context.namespace) {
+        Ok(open) => bind(world, open, &partly, context),
+        Err(_) => world.plan(
+            &with_literals(query, context, &HashSet::new()),
+            &context.namespace,
+        ),
+    }
+}
+
+/// Puts the values into `open`, the plan of `query`.
+fn bind(
+    world: &World<'_>,
+    open: LogicalPlan,
+    query: &ast::Query,
+    context: &StatementContext,
+) -> Result<LogicalPlan, Error> {
     let (open, query, given, inferred) = match open.get_parameter_fields() {
         Ok(inferred) => {
             let given = (0..context.params.len()).collect::<Vec<_>>();
@@ -48,20 +67,26 @@ pub(crate) fn plan(
         }
     };
     let patterns = patterns(&query);
+    let times = time_places::find(&open).map_err(|error| world.told(error))?;
     let mut values = Vec::with_capacity(given.len());
     for (place, index) in given.into_iter().enumerate() {
         let name = format!("${}", place + 1);
+        let json = &context.params[index];
+        let field = inferred.get(&name).and_then(Option::as_deref);
         let data_type = if patterns.contains(&name) {
             Some(DataType::Text)
         } else {
-            let field = inferred.get(&name).and_then(Option::as_ref);
-            field.and_then(|field| value::own_type(field))
+            let time = times.get(&name).copied().filter(|_| json.is_number());
+            field.and_then(value::own_type).or(time)
         };
         if let (Some(rounded), Some(data_type)) = (&context.rounded, data_type) {
             rounded.check(index, data_type)?;
         }
-        let json = &context.params[index];
-        values.push(ScalarAndMetadata::from(scalar(index + 1, json, data_type)?));
+        let value = match field.and_then(|field| beside_computed(json, field)) {
+            Some(value) => value,
+            None => scalar(index + 1, json, data_type)?,
+        };
+        values.push(ScalarAndMetadata::from(value));
     }
     let bound = open
         .replace_params_with_values(&ParamValues::List(values))
@@ -123,17 +148,59 @@ fn apart(query: &ast::Query) -> (ast::Query, Vec<usize>) {
 
 /// The parameters that are patterns: those are text, also where a UUID or JSON is searched.
 fn patterns(query: &ast::Query) -> HashSet<String> {
-    let mut patterns = HashSet::new();
+    parameters_among(query, |expr| match expr {
+        Expr::Like { pattern, .. } | Expr::ILike { pattern, .. } => vec![pattern],
+        _ => Vec::new(),
+    })
+}
+
+/// The parameters that get a type from what they are compared with.
+fn compared(query: &ast::Query) -> HashSet<String> {
+    use ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    parameters_among(query, |expr| match expr {
+        Expr::BinaryOp {
+            left,
+            op: Eq | NotEq | Lt | LtEq | Gt | GtEq,
+            right,
+        } => vec![left, right],
+        Expr::Between { low, high, .. } => vec![low, high],
+        Expr::InList { list, .. } => list.iter().collect(),
+        _ => Vec::new(),
+    })
+}
+
+/// The names of the parameters that are `operands` of any expression.
+fn parameters_among(query: &ast::Query, operands: fn(&Expr) -> Vec<&Expr>) -> HashSet<String> {
+    let mut names = HashSet::new();
     let _ = ast::visit_expressions(query, |expr| {
-        if let Expr::Like { pattern, .. } | Expr::ILike { pattern, .. } = expr
-            && let Expr::Value(value) = &**pattern
-            && let ast::Value::Placeholder(name) = &value.value
-        {
-            patterns.insert(name.clone());
+        for operand in operands(expr) {
+            if let Expr::Value(value) = operand
+                && let ast::Value::Placeholder(name) = &value.value
+            {
+                names.insert(name.clone());
+            }
         }
         ControlFlow::<()>::Continue(())
     });
-    patterns
+    names
+}
+
+/// A parameter beside an expression whose type is not final: the digits of `0.5` say nothing about it, and a date plus an
+/// interval is going to be a TIMESTAMP.
+fn beside_computed(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
+    let read = |data_type| kalam_sql::bind_param(json, &column(data_type)).ok();
+    match value::own_type(field).filter(|_| field.metadata().is_empty())? {
+        DataType::Decimal { .. } => match kalam_sql::number_param(json).ok()? {
+            Value::Decimal(number) => Some(value::decimal_scalar(number)),
+            Value::Double(number) => Some(number.into()),
+            _ => None,
+        },
+        DataType::Date if read(DataType::Date).is_none() => Some(value::scalar_of(
+            &read(DataType::Timestamp)?,
+            DataType::Timestamp,
+        )),
+        _ => None,
+    }
 }
 
 fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<ScalarValue, Error> {
@@ -148,13 +215,8 @@ fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<S
         // A number of another scale stands beside decimals as it is.
         Err(error) if matches!(data_type, DataType::Decimal { .. }) => {
             match kalam_sql::decimal_param(json) {
-                Ok(Value::Decimal(_) | Value::Double(_)) if json.is_number() => {
-                    return natural(position, json);
-                }
-                Ok(number @ Value::Decimal(_)) => {
-                    let own = number.data_type().unwrap_or(data_type);
-                    return Ok(value::scalar_of(&number, own));
-                }
+                Ok(Value::Double(_)) => return natural(position, json),
+                Ok(Value::Decimal(number)) => return Ok(value::decimal_scalar(number)),
                 Ok(_) => Err(error),
                 Err(rounded) => Err(rounded),
             }
@@ -206,8 +268,12 @@ fn natural(position: usize, json: &Json) -> Result<ScalarValue, Error> {
     })
 }
 
-/// The query with its parameters written as literals.
-fn with_literals(query: &ast::Query, context: &StatementContext) -> ast::Query {
+/// The query with its parameters written as literals, but for those that are `kept`.
+fn with_literals(
+    query: &ast::Query,
+    context: &StatementContext,
+    kept: &HashSet<String>,
+) -> ast::Query {
     /// Each with the number that was written, if it is another.
     struct Literals<'a>(HashMap<String, (&'a Json, Option<&'a str>)>);
     impl VisitorMut for Literals<'_> {
@@ -231,7 +297,8 @@ fn with_literals(query: &ast::Query, context: &StatementContext) -> ast::Query {
         .params
         .iter()
         .enumerate()
-        .map(|(index, json)| (format!("${}", index + 1), (json, written(index))));
+        .map(|(index, json)| (format!("${}", index + 1), (json, written(index))))
+        .filter(|(name, _)| !kept.contains(name));
     let _ = query.visit(&mut Literals(named.collect()));
     query
 }

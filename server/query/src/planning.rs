@@ -1,4 +1,4 @@
-//! Where KalamDB's SQL differs from DataFusion's: types of casts, arithmetic that does not wrap, literals of UUID and
+//! Where KalamDB's SQL differs from DataFusion's: types of numbers, times and casts, arithmetic that does not wrap, literals of UUID and
 //! EMBEDDING columns, subqueries, lengths of intervals, bounds on memory, and the errors. Each file says what DataFusion
 //! would do instead.
 
@@ -6,7 +6,6 @@ mod arithmetic;
 mod batches;
 mod casts;
 mod correlated;
-mod decimals;
 mod errors;
 mod floats;
 mod held;
@@ -15,13 +14,16 @@ mod literals;
 mod matched;
 mod membership;
 mod multisets;
-mod narrowing;
+mod number_casts;
 mod one_row;
 mod optional;
 mod parallel;
 mod recursion;
 mod rules;
+mod same_names;
 mod single;
+mod table_functions;
+mod typing;
 mod untyped;
 mod values;
 mod wide;
@@ -33,17 +35,18 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 use kalam_store::arrow_types;
 
-pub(crate) use arithmetic::{CheckedArithmetic, checked_expr};
+pub(crate) use arithmetic::CheckedArithmetic;
 pub(crate) use batches::{BoundedBatches, value_bytes};
-pub(crate) use decimals::{check_digits, rounded_unseen};
 pub(crate) use errors::{told, told_optimizing, told_running};
-pub(crate) use literals::own_literals;
+pub(crate) use literals::{CHOOSE, compares, own_literals};
 pub(crate) use membership::Membership;
 pub(crate) use multisets::counted_copies;
 pub(crate) use optional::physical_optimizer_rules;
 pub(crate) use parallel::ParallelScans;
 pub(crate) use recursion::agreeing_recursion;
 pub(crate) use rules::optimizer_rules;
+pub(crate) use table_functions::table_function;
+pub(crate) use typing::{Receiver, settle_types};
 pub(crate) use wide::narrower_batch;
 pub(crate) use yielding::Yielding;
 

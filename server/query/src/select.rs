@@ -30,6 +30,7 @@ use crate::context::{QueryEngine, StatementContext};
 use crate::error::Error;
 use crate::executor::{Limits, ServerFacts};
 use crate::names::World;
+use crate::planning::Receiver;
 use crate::scan::BATCH_ROWS;
 use crate::{encode, memory, params, planning, syntax, system, value};
 
@@ -69,6 +70,13 @@ pub(crate) enum ExplainMode {
     Verbose,
     Analyze,
     AnalyzeVerbose,
+}
+
+/// What a query is planned for.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Rows(Receiver),
+    Explanation(ExplainMode),
 }
 
 /// Plans and runs queries. DataFusion is started by the first one.
@@ -121,7 +129,8 @@ impl Planner {
         query: &ast::Query,
         context: &StatementContext,
     ) -> Result<Selection, Error> {
-        self.run(caller, query, context, None).await
+        self.run(caller, query, context, Wanted::Rows(Receiver::Client))
+            .await
     }
 
     pub async fn explain(
@@ -131,7 +140,8 @@ impl Planner {
         mode: ExplainMode,
         context: &StatementContext,
     ) -> Result<Selection, Error> {
-        self.run(caller, query, context, Some(mode)).await
+        self.run(caller, query, context, Wanted::Explanation(mode))
+            .await
     }
 
     /// The whole result as values.
@@ -143,7 +153,9 @@ impl Planner {
     ) -> Result<Gathered, Error> {
         let Selection {
             fields, mut stream, ..
-        } = self.select(caller, query, context).await?;
+        } = self
+            .run(caller, query, context, Wanted::Rows(Receiver::Statement))
+            .await?;
         let memory = self.reservation()?;
         let mut rows = Vec::new();
         while let Some(batch) = stream.next().await {
@@ -177,7 +189,10 @@ impl Planner {
         query: &ast::Query,
         context: &StatementContext,
     ) -> Result<Vec<Field>, Error> {
-        Ok(self.plan(caller, query, context, None).await?.fields)
+        Ok(self
+            .plan(caller, query, context, Wanted::Rows(Receiver::Client))
+            .await?
+            .fields)
     }
 
     /// The same as they stand in the query: each with the table that it comes from.
@@ -187,7 +202,9 @@ impl Planner {
         query: &ast::Query,
         context: &StatementContext,
     ) -> Result<Vec<Column>, Error> {
-        let planned = self.plan(caller, query, context, None).await?;
+        let planned = self
+            .plan(caller, query, context, Wanted::Rows(Receiver::Client))
+            .await?;
         Ok(planned.logical.columns())
     }
 
@@ -196,7 +213,7 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-        explain: Option<ExplainMode>,
+        wanted: Wanted,
     ) -> Result<Selection, Error> {
         let Planned {
             fields,
@@ -207,7 +224,7 @@ impl Planner {
             state,
             constants,
             handle,
-        } = self.plan(caller, query, context, explain).await?;
+        } = self.plan(caller, query, context, wanted).await?;
         let limit_ms = self.shared.limits.statement_timeout_ms;
         let (sender, receiver) = mpsc::channel(BATCHES_QUEUED);
         let time_max = STREAM_TIME_MAX.max(Duration::from_millis(limit_ms));
@@ -237,7 +254,7 @@ impl Planner {
         caller: &Caller,
         query: &ast::Query,
         context: &StatementContext,
-        explain: Option<ExplainMode>,
+        wanted: Wanted,
     ) -> Result<Planned, Error> {
         let engine = self.shared.query_engine()?;
         let handle = engine.handle();
@@ -248,7 +265,7 @@ impl Planner {
             caller: caller.clone(),
             query: query.clone(),
             context: context.clone(),
-            explain,
+            wanted,
         };
         let mut planning = AbortOnDrop(handle.spawn_blocking(move || work.plan()));
         match tokio::time::timeout_at(context.deadline.into(), &mut planning.0).await {
@@ -324,7 +341,7 @@ struct Work {
     caller: Caller,
     query: ast::Query,
     context: StatementContext,
-    explain: Option<ExplainMode>,
+    wanted: Wanted,
 }
 
 impl Work {
@@ -408,9 +425,10 @@ impl Work {
         } else {
             params::plan(world, &self.query, &self.context)?
         };
-        match self.explain {
-            None => Ok(plan),
-            Some(mode) => explained(plan, mode).map_err(|error| world.told(error)),
+        match self.wanted {
+            Wanted::Rows(receiver) => world.finish(plan, receiver),
+            Wanted::Explanation(mode) => explained(world.finish(plan, Receiver::Client)?, mode)
+                .map_err(|error| world.told(error)),
         }
     }
 

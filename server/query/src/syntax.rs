@@ -9,7 +9,11 @@
 mod from;
 mod merged;
 mod names;
+mod nodes;
+mod operators;
+mod row_comparisons;
 mod scopes;
+mod series;
 mod sources;
 mod wildcards;
 
@@ -26,6 +30,7 @@ use crate::table::SeqColumn;
 use crate::visible::folded;
 use from::{FromReader, joins_by_name};
 pub(crate) use names::name_subqueries;
+pub(crate) use operators::spell_out;
 use scopes::Scopes;
 
 /// What is known of tables and views by their names.

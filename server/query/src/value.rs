@@ -199,6 +199,14 @@ pub(crate) fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
     }
 }
 
+/// The literal of a decimal, with the digits that it is written with.
+pub(crate) fn decimal_scalar(number: Decimal) -> ScalarValue {
+    scalar_of(
+        &Value::Decimal(number),
+        kalam_sql::decimals::Digits::of(number).data_type(),
+    )
+}
+
 /// The literal of an embedding.
 pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
     let length = i32::try_from(floats.len()).unwrap_or(i32::MAX);

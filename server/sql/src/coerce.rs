@@ -12,7 +12,8 @@
 //! | TEXT | JSON and UUID |
 //! | TIMESTAMP | DATETIME, DATE, ISO 8601 text without zone or with `Z` |
 //! | DATETIME | TIMESTAMP, DATE, ISO 8601 text; without zone it is UTC |
-//! | DATE, TIME | ISO 8601 text |
+//! | DATE | ISO 8601 text, a TIMESTAMP at midnight |
+//! | TIME | ISO 8601 text |
 //! | JSON | text that is JSON |
 //! | UUID | text |
 //! | BYTES | nothing else; parameters also as array or base64 text |
@@ -42,6 +43,8 @@ pub fn coerce(value: Value, column: &ColumnDef) -> Result<Value, Error> {
 pub(crate) fn in_column(error: Error, column: &ColumnDef) -> Error {
     match error {
         Error::TextTooLong { .. } | Error::Column { .. } => error,
+        // A parameter of a query has no column.
+        _ if column.name.is_empty() => error,
         other => Error::Column {
             column: column.name.clone(),
             source: Box::new(other),
@@ -167,10 +170,7 @@ fn to_double(value: &Value, target: DataType) -> Result<f64, Error> {
         Value::BigInt(number) => exactly(*number),
         Value::Float(number) => Ok(f64::from(*number)),
         Value::Double(number) => Ok(*number),
-        Value::Decimal(number) => number
-            .to_string()
-            .parse()
-            .map_err(|_| Error::OutOfRange { data_type: target }),
+        Value::Decimal(number) => Ok(crate::decimals::to_double(*number)),
         Value::Text(text) => {
             let cell = serde_json::Value::String(text.clone());
             match value_from_cell(&cell, DataType::Double) {
@@ -249,6 +249,13 @@ fn to_time(value: &Value, target: DataType) -> Result<Value, Error> {
             } else {
                 Value::DateTime(micros)
             });
+        }
+        // What `day + INTERVAL '1 month'` gives.
+        (Value::Timestamp(micros), DataType::Date) if micros % DAY_MICROS == 0 => {
+            let days = i32::try_from(micros / DAY_MICROS);
+            return days
+                .map(Value::Date)
+                .map_err(|_| Error::OutOfRange { data_type: target });
         }
         (Value::Date(_), DataType::Date) | (Value::Time(_), DataType::Time) => {
             return Ok(value.clone());

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, ObjectName,
+    FunctionArguments, ObjectName, UnaryOperator,
 };
 use sqlparser::dialect::{Dialect, Precedence};
 use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
@@ -17,6 +17,9 @@ pub const NESTING_MAX: usize = 96;
 /// Longest chain of AND or OR that is kept as written, left-deep. Longer ones become balanced trees of the same
 /// meaning, because a tree of 10,000 levels could not even be dropped on a small stack.
 pub(crate) const LEFT_DEEP_MAX: usize = 8;
+
+/// `^` binds more tightly than `*`, whose precedence is 40, and less than a sign: `-2 ^ 2` is 4, as in PostgreSQL.
+const POWER_PRECEDENCE: u8 = 41;
 
 /// One parse. sqlparser tries alternatives one after the other, which on malformed text can take time exponential in
 /// the nesting; the budget ends that.
@@ -143,6 +146,9 @@ impl Dialect for KalamDialect {
             // Like `||`, and before any comparison.
             return Some(Ok(self.prec_value(Precedence::MulDivModOp)));
         }
+        if *next == Token::Caret {
+            return Some(Ok(POWER_PRECEDENCE));
+        }
         // `x NOT NULL` is no operator: after a default it is the next clause of the column.
         let is_not_null = is_keyword(next, Keyword::NOT)
             && is_keyword(&parser.peek_nth_token_ref(1).token, Keyword::NULL);
@@ -152,6 +158,13 @@ impl Dialect for KalamDialect {
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         if let Err(error) = self.step() {
             return Some(Err(error));
+        }
+        if parser.consume_token(&Token::Minus) {
+            let operand = parser.parse_subexpr(POWER_PRECEDENCE);
+            return Some(operand.map(|operand| Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr: Box::new(operand),
+            }));
         }
         let Token::Word(word) = &parser.peek_token_ref().token else {
             return None;
@@ -191,6 +204,7 @@ impl Dialect for KalamDialect {
                 (Keyword::AND, BinaryOperator::And)
             }
             Token::Word(word) if word.keyword == Keyword::OR => (Keyword::OR, BinaryOperator::Or),
+            Token::Sharp => return Some(parse_xor(parser, left, precedence)),
             _ => return None,
         };
         if chain_length(left, &operator) < LEFT_DEEP_MAX {
@@ -232,6 +246,16 @@ fn parse_is_distinct(
     }))
 }
 
+/// `#`, which sqlparser reads in its own dialect for PostgreSQL only.
+fn parse_xor(parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Result<Expr, ParserError> {
+    parser.advance_token();
+    Ok(Expr::BinaryOp {
+        left: Box::new(left.clone()),
+        op: BinaryOperator::PGBitwiseXor,
+        right: Box::new(parser.parse_subexpr(precedence)?),
+    })
+}
+
 fn is_keyword(token: &Token, keyword: Keyword) -> bool {
     matches!(token, Token::Word(word) if word.keyword == keyword)
 }
@@ -267,7 +291,8 @@ fn chain_terms(mut expr: Expr, operator: &BinaryOperator) -> Vec<Expr> {
 }
 
 /// The terms in order, in a tree as flat as can be.
-fn balanced(mut terms: Vec<Expr>, operator: &BinaryOperator) -> Expr {
+#[must_use]
+pub fn balanced(mut terms: Vec<Expr>, operator: &BinaryOperator) -> Expr {
     while terms.len() > 1 {
         let mut pairs = Vec::with_capacity(terms.len().div_ceil(2));
         let mut rest = terms.into_iter();

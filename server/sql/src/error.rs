@@ -97,6 +97,13 @@ pub enum Error {
     MissingParameter { index: usize },
     #[error("{given} parameters were given, the statement uses {used}")]
     SuperfluousParameters { given: usize, used: usize },
+    #[error("{shown} looks like {likely}, but a number for a {data_type} counts {unit}")]
+    TimeUnit {
+        shown: String,
+        likely: &'static str,
+        data_type: DataType,
+        unit: &'static str,
+    },
     #[error("parameter ${index}: {source}")]
     Parameter { index: usize, source: Box<Error> },
 }
@@ -142,6 +149,7 @@ impl Error {
             Self::Column { source, .. } => source.code(),
             Self::MissingParameter { .. }
             | Self::SuperfluousParameters { .. }
+            | Self::TimeUnit { .. }
             | Self::Parameter { .. } => ErrorCode::InvalidParameter,
         }
     }
@@ -158,6 +166,9 @@ impl Error {
             Self::Decimal(DecimalError::Rounded) => {
                 Some("write the number as text: '12345678901234567.89'")
             }
+            Self::TimeUnit { .. } => Some(
+                "convert the number, or send ISO 8601 text: '2026-01-31T18:30:00', '2026-01-31', '18:30'",
+            ),
             _ => None,
         }
     }

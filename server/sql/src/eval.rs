@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use kalam_link_core::{DataType, Value};
 
 use crate::error::Error;
-use crate::expr::{Comparison, EvalContext, Letters, Node, RowValues, Typed};
+use crate::expr::{Arithmetic, Comparison, EvalContext, Letters, Node, RowValues, Typed};
 use crate::params;
 
 pub(crate) mod arithmetic;
@@ -75,17 +75,23 @@ impl Typed {
             Node::Parameter { index, data_type } => {
                 params::read_given(context.statement()?, *index, *data_type)?
             }
+            Node::NumberParameter(index) => {
+                params::read_number(context.statement()?.params, *index)?
+            }
             Node::Cast {
                 input,
                 target,
                 on_failure,
-            } => cast::cast(input.eval(rows, context)?, *target, *on_failure)?,
+            } => {
+                if let Node::Parameter { index, .. } = input.node {
+                    params::check_unit(context.statement()?.params, index, *target)?;
+                }
+                cast::cast(input.eval(rows, context)?, *target, *on_failure)?
+            }
             Node::Shift { input, by } => by.after(&*input.eval(rows, context)?)?,
             Node::Negate(input) => arithmetic::negate(&*input.eval(rows, context)?)?,
             Node::Arithmetic { operator, operands } => {
-                let [left, right] = &**operands;
-                let left = left.eval(rows, context)?;
-                arithmetic::apply(*operator, &left, &*right.eval(rows, context)?)?
+                calculate(*operator, operands, rows, context)?
             }
             Node::Concat(operands) => concat(operands, rows, context)?,
             Node::Case {
@@ -151,6 +157,17 @@ impl Typed {
             },
         })
     }
+}
+
+fn calculate(
+    operator: Arithmetic,
+    operands: &[Typed; 2],
+    rows: &RowValues<'_>,
+    context: Context<'_>,
+) -> Result<Value, Error> {
+    let [left, right] = operands;
+    let values = [left.eval(rows, context)?, right.eval(rows, context)?];
+    arithmetic::apply(operator, &values[0], &values[1], [left.ty, right.ty])
 }
 
 fn not_boolean(value: &Value) -> Error {
@@ -307,7 +324,8 @@ fn concat(
     if left.is_null() || right.is_null() {
         return Ok(Value::Null);
     }
-    let mut text = cast::to_text(&left)?;
+    let mut text = String::new();
+    join(&mut text, &left, "||")?;
     join(&mut text, &right, "||")?;
     Ok(Value::Text(text))
 }
@@ -320,6 +338,7 @@ pub(crate) fn join(
 ) -> Result<(), Error> {
     let more = match value {
         Value::Text(text) | Value::Json(text) => Cow::Borrowed(text.as_str()),
+        Value::Timestamp(micros) => Cow::Owned(cast::timestamp_in_text(*micros)?),
         other => Cow::Owned(cast::to_text(other)?),
     };
     if joined.len() + more.len() > TEXT_BYTES_MAX {

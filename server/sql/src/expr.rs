@@ -8,6 +8,7 @@ use kalam_model::{ColumnDef, TableDef, Timestamp};
 use sqlparser::ast;
 
 use crate::coerce::coerce;
+use crate::decimals;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::effort::Effort;
@@ -99,7 +100,7 @@ pub struct EvalContext<'a> {
 pub struct Expr {
     pub(crate) root: Typed,
     uses: Uses,
-    /// The whole expression if it is a number: exactly as written, where its value as a DOUBLE would be rounded.
+    /// The whole expression if it is a number: exactly as written, also with an exponent.
     exact: Option<Decimal>,
 }
 
@@ -109,6 +110,8 @@ pub(crate) struct Uses {
     pub columns: bool,
     pub parameters: bool,
     pub volatile: bool,
+    /// DECIMAL columns, casts to DECIMAL and numbers too long for a DOUBLE, as far as they decide the type of the result.
+    pub declared_decimals: usize,
 }
 
 /// Compiles `ast`. [`Error::NotSimple`] asks the caller to plan it with DataFusion; other errors are the user's.
@@ -123,6 +126,33 @@ impl Expr {
         self.root
             .eval(rows, Context::of(context))
             .map(std::borrow::Cow::into_owned)
+    }
+
+    /// The value as a client gets it: a decimal that comes from literals and integers alone is a DOUBLE.
+    pub fn eval_shown(
+        &self,
+        rows: &RowValues<'_>,
+        context: &EvalContext<'_>,
+    ) -> Result<Value, Error> {
+        Ok(match self.eval(rows, context)? {
+            Value::Decimal(number)
+                if self.uses.declared_decimals == 0 && self.parameter().is_none() =>
+            {
+                Value::Double(decimals::to_double(number))
+            }
+            other => other,
+        })
+    }
+
+    /// The type of [`eval_shown`](Self::eval_shown).
+    #[must_use]
+    pub const fn shown_type(&self) -> Option<DataType> {
+        match self.data_type() {
+            Some(DataType::Decimal { .. }) if self.uses.declared_decimals == 0 => {
+                Some(DataType::Double)
+            }
+            other => other,
+        }
     }
 
     /// Whether a row passes the expression as a filter: NULL does not.
@@ -205,6 +235,7 @@ impl Typed {
         match &self.node {
             Node::Constant(_)
             | Node::Parameter { .. }
+            | Node::NumberParameter(_)
             | Node::Column(_)
             | Node::Excluded(_)
             | Node::Seq => Vec::new(),
@@ -249,6 +280,8 @@ pub(crate) enum Node {
         index: usize,
         data_type: Option<DataType>,
     },
+    /// A parameter beside a literal with a point: a decimal like it, or a DOUBLE if it has too many digits for that.
+    NumberParameter(usize),
     Column(usize),
     Excluded(usize),
     Seq,
@@ -313,8 +346,9 @@ pub(crate) enum OnFailure {
     Null,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Arithmetic {
+/// An operator of numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Arithmetic {
     Add,
     Subtract,
     Multiply,

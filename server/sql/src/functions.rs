@@ -186,7 +186,7 @@ impl Function {
                 Value::Text(context.ids.ulid(context.now))
             }
             Self::Lower => map_text(first()?, |text| Value::Text(text.to_lowercase()))?,
-            Self::Upper => map_text(first()?, |text| Value::Text(text.to_uppercase()))?,
+            Self::Upper => map_text(first()?, |text| Value::Text(upper(text)))?,
             Self::Length => map_text(first()?, |text| {
                 Value::Int(i32::try_from(text.chars().count()).unwrap_or(i32::MAX))
             })?,
@@ -206,6 +206,22 @@ impl Function {
         };
         Ok(Cow::Owned(value))
     }
+}
+
+/// Capitals letter by letter, as in PostgreSQL: `ß`, whose capital is two letters, stays.
+#[must_use]
+pub fn upper(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_uppercase();
+    }
+    let capital = |letter: char| {
+        let mut capitals = letter.to_uppercase();
+        capitals
+            .next()
+            .filter(|_| capitals.len() == 0)
+            .unwrap_or(letter)
+    };
+    text.chars().map(capital).collect()
 }
 
 const fn has_plain_text_form(data_type: DataType) -> bool {

@@ -6,6 +6,7 @@
 mod admin;
 mod coerce;
 mod ddl;
+pub mod decimals;
 mod defaults;
 mod dialect;
 mod dml;
@@ -34,17 +35,19 @@ mod types;
 pub use coerce::{check_json, coerce};
 pub use ddl::{COLUMNS_MAX, check_options};
 pub use defaults::compile_default;
-pub use dialect::{NESTING_MAX, call};
+pub use dialect::{NESTING_MAX, balanced, call};
 pub use error::Error;
 pub use eval::TEXT_BYTES_MAX;
+pub use eval::cast::timestamp_in_text;
 pub use eval::effort::Effort;
-pub use expr::literal::{BesideDecimal, beside_decimal, rounded_unseen};
+pub use expr::literal::{BesideDecimal, beside_decimal};
 pub use expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
+pub use functions::upper;
 pub use input::fold;
 pub use json::{JsonKey, json_text, json_value};
 pub use key_page::{Bound, KeyPage, KeyPageRange};
 pub use limit::Limit;
-pub use params::{bind_param, decimal_param, highest_parameter, untyped_param};
+pub use params::{bind_param, decimal_param, highest_parameter, number_param, untyped_param};
 pub use parse::{
     CODE_BYTES_MAX, Parsed, STATEMENTS_MAX, canonical, canonical_query, parse, parse_expr,
     parse_query,

@@ -15,6 +15,8 @@ use crate::expr::EvalContext;
 use crate::expr::literal::{BesideDecimal, beside_decimal};
 use crate::expr::types::{is_integer, is_numeric};
 
+mod time_units;
+
 /// A parameter that is the whole value of a column: any form that a cell of its type has on the wire, and ISO 8601
 /// text for times.
 pub fn bind_param(json: &Json, column: &ColumnDef) -> Result<Value, Error> {
@@ -106,6 +108,21 @@ pub(crate) fn read(
     .map_err(|error| in_parameter(error, index))
 }
 
+/// A parameter beside a literal with a point, by position, from 0.
+pub(crate) fn read_number(params: &[Json], index: usize) -> Result<Value, Error> {
+    number_param(at(params, index)?).map_err(|error| in_parameter(error, index))
+}
+
+/// [`decimal_param`], but a number with more digits than are certain stays a DOUBLE.
+pub fn number_param(json: &Json) -> Result<Value, Error> {
+    decimal_param(json).or_else(|_| untyped_param(json))
+}
+
+/// Refuses a parameter that is cast to a time, but seems to count in another unit.
+pub(crate) fn check_unit(params: &[Json], index: usize, target: DataType) -> Result<(), Error> {
+    time_units::check(at(params, index)?, target).map_err(|error| in_parameter(error, index))
+}
+
 fn in_parameter(error: Error, index: usize) -> Error {
     Error::Parameter {
         index: index + 1,
@@ -163,6 +180,7 @@ fn read_cell(json: &Json, data_type: DataType) -> Result<Value, Error> {
     {
         return time_from_text(text, data_type);
     }
+    time_units::check(json, data_type)?;
     if let (Json::Number(number), DataType::Double) = (json, data_type)
         && !number.is_f64()
         && !is_double(number)

@@ -232,6 +232,9 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
             }
         }
         (D::Double, Value::Double(number)) => KeyPart::Equals(Value::Double(canonical(number))),
+        (D::Double, Value::Decimal(number)) => {
+            KeyPart::Equals(Value::Double(crate::decimals::to_double(number)))
+        }
         (D::Float, Value::Float(number)) => KeyPart::Equals(Value::Float(canonical_single(number))),
         (D::Decimal { precision, scale }, constant) => sure(
             decimal(&constant)

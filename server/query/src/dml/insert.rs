@@ -15,7 +15,6 @@ use crate::dml::work::{Budget, Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
 use crate::error::Error;
 use crate::executor::Call;
-use crate::planning;
 use crate::select::Gathered;
 use crate::value::coerce_computed;
 
@@ -312,7 +311,7 @@ async fn from_query(
             expected: plan.targets.len(),
         });
     }
-    let rounded = rounded_numbers(call, query);
+    let rounded = rounded_numbers(call);
     let context = call.eval();
     let mut rows = Vec::with_capacity(found.len());
     for (index, mut source) in found.into_iter().enumerate() {
@@ -337,12 +336,14 @@ async fn from_query(
     Ok(rows)
 }
 
-/// Numbers in a query that are not those that were written but look so, without signs and in order.
-fn rounded_numbers(call: &Call<'_>, query: &ast::Query) -> Vec<f64> {
-    let mut numbers = planning::rounded_unseen(query);
-    if let Some(rounded) = call.meta.rounded {
-        numbers.extend(rounded.doubles());
-    }
+/// Parameters that are not the numbers that were written but look so, without signs and in order.
+fn rounded_numbers(call: &Call<'_>) -> Vec<f64> {
+    let mut numbers: Vec<f64> = call
+        .meta
+        .rounded
+        .iter()
+        .flat_map(|rounded| rounded.doubles())
+        .collect();
     numbers.sort_unstable_by(f64::total_cmp);
     numbers
 }

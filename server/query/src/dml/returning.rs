@@ -172,7 +172,7 @@ impl Output {
             self.computed_seq = Some(expr.to_string());
         }
         let name = name.unwrap_or_else(|| expr.to_string());
-        let data_type = compiled.data_type().unwrap_or(DataType::Text);
+        let data_type = compiled.shown_type().unwrap_or(DataType::Text);
         self.fields.push(Field {
             name,
             data_type,
@@ -225,7 +225,10 @@ impl Output {
                         KnownSeq::Known(seq) => seq,
                         KnownSeq::Later => SeqId::ZERO,
                     };
-                    append_cell(&expr.eval(&RowValues::new(&row.0, known), context)?, out);
+                    append_cell(
+                        &expr.eval_shown(&RowValues::new(&row.0, known), context)?,
+                        out,
+                    );
                 }
             }
             room.check_bytes(out.len())?;
@@ -247,7 +250,7 @@ impl Output {
         for (field, item) in fields.iter_mut().zip(&self.items) {
             if let Item::Expr(expr) = item
                 && expr.data_type().is_none()
-                && let Ok(value) = expr.eval(&RowValues::new(&row.0, SeqId::ZERO), context)
+                && let Ok(value) = expr.eval_shown(&RowValues::new(&row.0, SeqId::ZERO), context)
                 && let Some(data_type) = value.data_type()
             {
                 field.data_type = data_type;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{Array as _, ArrayRef, AsArray as _, StringBuilder};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, FieldRef, Int64Type};
-use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, exec_err, plan_err};
+use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{
     Cast, ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
@@ -18,6 +18,7 @@ use kalam_sql::{JsonKey, json_text, json_value};
 use kalam_store::arrow_types::{data_type_of, typed_field};
 
 use super::VALUES_BYTES_MAX;
+use super::kernel::own_error;
 use crate::memory;
 
 /// Plans the two operators.
@@ -139,10 +140,9 @@ impl Get {
     }
 
     fn value<'a>(&self, document: &'a str, key: JsonKey<'_>) -> Result<Option<Cow<'a, str>>> {
-        let told = |error| DataFusionError::External(Box::new(crate::Error::Sql(error)));
-        let json = json_value(document, key).map_err(told)?;
+        let json = json_value(document, key).map_err(own_error)?;
         match (json, self.gives) {
-            (Some(json), DataType::Text) => json_text(json).map_err(told),
+            (Some(json), DataType::Text) => json_text(json).map_err(own_error),
             (json, _) => Ok(json.map(Cow::Borrowed)),
         }
     }

@@ -14,8 +14,6 @@ use arrow::datatypes::{DataType as ArrowType, Float32Type, Float64Type};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, exec_err};
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, LogicalPlan, Operator, ScalarFunctionArgs,
@@ -25,7 +23,8 @@ use datafusion::optimizer::AnalyzerRule;
 
 use super::floats::canonical_call;
 use super::intervals::{is_interval, measured};
-use super::narrowing::cast_as_call;
+use super::number_casts::cast_as_call;
+use super::same_names::rewrite_expressions;
 use super::untyped::untyped;
 use crate::functions::{VALUES_BYTES_MAX, bounded_call};
 use crate::memory;
@@ -72,18 +71,14 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         LogicalPlan::TableScan(scan) => DFSchema::clone(&scan.projected_schema),
         _ => merge_schema(&plan.inputs()),
     };
-    let names = NamePreserver::new(&plan);
-    let rewritten = plan.map_expressions(|expr| {
-        let name = names.save(&expr);
-        Ok(expr
-            .transform_up(|part| checked(part, &schema))?
-            .update_data(|expr| name.restore(expr)))
+    let rewritten = rewrite_expressions(plan, |expr| {
+        expr.transform_up(|part| checked(part, &schema))
     })?;
     rewritten.map_data(LogicalPlan::recompute_schema)
 }
 
 /// An expression outside of a plan.
-pub(crate) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let checked = expr.transform_up(|part| checked(part, schema))?;
     Ok(checked.data)
 }
@@ -102,7 +97,7 @@ fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             let (Ok(a), Ok(b)) = (left.get_type(schema), right.get_type(schema)) else {
                 return kept(left, right);
             };
-            if !operation.takes(&a, &b) {
+            if a != b || !operation.takes_both(&a) {
                 return kept(left, right);
             }
             Ok(Transformed::yes(
@@ -170,14 +165,6 @@ impl Checked {
         })
     }
 
-    fn takes(self, left: &ArrowType, right: &ArrowType) -> bool {
-        let (ArrowType::Decimal128(..), ArrowType::Decimal128(..)) = (left, right) else {
-            return left == right && self.takes_both(left);
-        };
-        // DataFusion simplifies `x % 1` to 0, also where x is not whole.
-        self == Self::Remainder
-    }
-
     fn takes_both(self, data_type: &ArrowType) -> bool {
         match self {
             Self::Concat => *data_type == ArrowType::Utf8,
@@ -234,12 +221,7 @@ impl ScalarUDFImpl for CheckedFunction {
     }
 
     fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        match self.operation {
-            Checked::Remainder => {
-                BinaryTypeCoercer::new(&types[0], &Operator::Modulo, &types[1]).get_result_type()
-            }
-            _ => Ok(types[0].clone()),
-        }
+        Ok(types[0].clone())
     }
 
     fn is_strict(&self) -> bool {

@@ -6,7 +6,7 @@ use arrow::array::{ArrayRef, AsArray as _, StringArray};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType as ArrowType, FieldRef};
 use datafusion::common::metadata::FieldMetadata;
-use datafusion::common::{DataFusionError, Result, ScalarValue};
+use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
@@ -16,7 +16,8 @@ use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_store::arrow_types::typed_field;
 
 use super::literals::invalid;
-use super::narrowing::Failure;
+use super::number_casts::Failure;
+use crate::functions::kernel::own_error;
 
 /// `expr` as text that is of the type `target`: UUIDs in the form in which they are stored, JSON as it is.
 pub(super) fn checked_text(expr: Expr, target: DataType, failure: Failure) -> Expr {
@@ -80,8 +81,7 @@ fn uuid(text: &str) -> Result<String> {
 }
 
 fn json(text: &str) -> Result<&str> {
-    kalam_sql::check_json(text)
-        .map_err(|error| DataFusionError::External(Box::new(crate::Error::Sql(error))))?;
+    kalam_sql::check_json(text).map_err(own_error)?;
     Ok(text)
 }
 

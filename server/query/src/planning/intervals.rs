@@ -8,8 +8,7 @@ use std::sync::{Arc, LazyLock};
 use arrow::array::{ArrayRef, AsArray as _, Decimal128Array};
 use arrow::compute::cast;
 use arrow::datatypes::{
-    DECIMAL128_MAX_PRECISION, DataType as ArrowType, IntervalMonthDayNano,
-    IntervalMonthDayNanoType, IntervalUnit,
+    DECIMAL128_MAX_PRECISION, DataType as ArrowType, IntervalMonthDayNano, IntervalMonthDayNanoType,
 };
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
@@ -20,8 +19,7 @@ use datafusion::logical_expr::{
 };
 
 use super::literals::compares;
-
-const INTERVAL: ArrowType = ArrowType::Interval(IntervalUnit::MonthDayNano);
+use crate::functions::times::INTERVAL;
 
 /// A comparison of intervals as one of their lengths; every other expression as it is.
 pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {

@@ -1,13 +1,11 @@
-//! Text beside UUID and EMBEDDING columns, numbers beside decimals and dates beside timestamps, brought into the form of
-//! the column.
+//! Text beside UUID and EMBEDDING columns, brought into the form of the column.
 //!
 //! UUIDs are lower-case text to DataFusion: without this, a comparison with an upper-case UUID would quietly be false.
 
-use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
+use arrow::datatypes::Field as ArrowField;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
 use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
     Between, BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, TryCast,
@@ -17,14 +15,14 @@ use kalam_link_core::Value;
 use kalam_link_core::cell::{UuidText, parse_uuid, value_from_cell};
 
 use super::casts::checked_text;
-use super::decimals;
-use super::narrowing::Failure;
+use super::number_casts::Failure;
+use super::same_names::rewrite_expressions;
 use crate::encode::wire_type;
-use crate::params;
-use crate::value::{embedding_scalar, scalar_of};
+use crate::functions::kernel::own_error;
+use crate::value::embedding_scalar;
 
 /// Functions that give one of their operands.
-const CHOOSE: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
+pub(crate) const CHOOSE: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
 
 /// Characters of a malformed text that an error shows.
 const SHOWN_CHARS_MAX: usize = 60;
@@ -39,15 +37,10 @@ fn rewrite_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         return Ok(Transformed::no(plan));
     }
     let schema = merge_schema(&plan.inputs());
-    let names = NamePreserver::new(&plan);
-    let mut changed = false;
-    let plan = plan.map_expressions(|expr| {
-        let name = names.save(&expr);
-        let rewritten = expr.transform_up(|part| rewrite(part, &schema))?;
-        changed |= rewritten.transformed;
-        Ok(rewritten.update_data(|expr| name.restore(expr)))
+    let plan = rewrite_expressions(plan, |expr| {
+        expr.transform_up(|part| rewrite(part, &schema))
     })?;
-    if changed {
+    if plan.transformed {
         plan.map_data(LogicalPlan::recompute_schema)
     } else {
         Ok(plan)
@@ -56,30 +49,20 @@ fn rewrite_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match expr {
-        Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(op) => {
             let (mut left, mut right) = (left, right);
-            let changed = if compares(op) {
-                fit(&mut left, &right, schema)?
-                    | fit(&mut right, &left, schema)?
-                    | fit_date(&mut left, &right, schema)
-                    | fit_date(&mut right, &left, schema)
-            } else {
-                decimals::fit_arithmetic(&mut left, op, &mut right, schema)?
-            };
+            let changed = fit(&mut left, &right, schema)? | fit(&mut right, &left, schema)?;
             let expr = Expr::BinaryExpr(BinaryExpr { left, op, right });
             Ok(Transformed::new_transformed(expr, changed))
         }
         Expr::InList(InList {
-            mut expr,
+            expr,
             mut list,
             negated,
         }) => {
             let mut changed = false;
-            for item in &list {
-                changed |= fit_date(&mut expr, item, schema);
-            }
             for item in &mut list {
-                changed |= fit(item, &expr, schema)? | fit_date(item, &expr, schema);
+                changed |= fit(item, &expr, schema)?;
             }
             if list.iter().any(|item| !matches!(item, Expr::Literal(..))) {
                 return Ok(Transformed::yes(one_of(&expr, list, negated)));
@@ -94,17 +77,12 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             ))
         }
         Expr::Between(Between {
-            mut expr,
+            expr,
             negated,
             mut low,
             mut high,
         }) => {
-            let changed = fit_date(&mut expr, &low, schema)
-                | fit_date(&mut expr, &high, schema)
-                | fit(&mut low, &expr, schema)?
-                | fit(&mut high, &expr, schema)?
-                | fit_date(&mut low, &expr, schema)
-                | fit_date(&mut high, &expr, schema);
+            let changed = fit(&mut low, &expr, schema)? | fit(&mut high, &expr, schema)?;
             Ok(Transformed::new_transformed(
                 Expr::Between(Between {
                     expr,
@@ -151,11 +129,10 @@ fn takes_any_text(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
 /// The error that an evaluation without planner gives.
 pub(super) fn invalid(text: &str, data_type: DataType) -> DataFusionError {
     let shown = text.chars().take(SHOWN_CHARS_MAX).collect();
-    let error = kalam_sql::Error::InvalidValue { shown, data_type };
-    DataFusionError::External(Box::new(crate::Error::Sql(error)))
+    own_error(kalam_sql::Error::InvalidValue { shown, data_type })
 }
 
-pub(super) fn compares(operator: Operator) -> bool {
+pub(crate) fn compares(operator: Operator) -> bool {
     matches!(
         operator,
         Operator::Eq
@@ -205,7 +182,7 @@ fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
 /// Brings the literal `expr` into the form of `beside`; says whether it did.
 fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr else {
-        return decimals::fit_compared(expr, beside, schema);
+        return Ok(false);
     };
     let fitting = match own_type(beside, schema) {
         Some(DataType::Uuid) => match parse_uuid(text) {
@@ -218,34 +195,10 @@ fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
                 _ => return Err(invalid(text, data_type)),
             }
         }
-        // DataFusion would read it in nanoseconds, which end in the year 2262. It knows other forms besides ours.
-        Some(data_type @ (DataType::Timestamp | DataType::DateTime)) => {
-            match kalam_sql::coerce(Value::Text(text.clone()), &params::column(data_type)) {
-                Ok(time) => scalar_of(&time, data_type),
-                Err(_) => return Ok(false),
-            }
-        }
         _ => return Ok(false),
     };
     *expr = Expr::Literal(fitting, None);
     Ok(true)
-}
-
-/// Makes the date `expr` a timestamp if `beside` is one; says whether it did. DataFusion compares the two in nanoseconds,
-/// which end in the year 2262.
-fn fit_date(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> bool {
-    let type_of = |expr: &Expr| expr.to_field(schema).map(|(_, field)| field);
-    match (type_of(expr), type_of(beside)) {
-        (Ok(date), Ok(time))
-            if *date.data_type() == ArrowType::Date32
-                && matches!(time.data_type(), ArrowType::Timestamp(..)) =>
-        {
-            let date = std::mem::take(expr);
-            *expr = Expr::Cast(Cast::new(Box::new(date), time.data_type().clone()));
-            true
-        }
-        _ => false,
-    }
 }
 
 /// The type of a column, if `expr` gives values of one, perhaps renamed or beside others.

@@ -76,6 +76,8 @@ async fn decimals_compare_with_numbers_as_written() {
         ("price > 1e-10", true),
         ("big > 0.001", true),
         ("big > 1.5", true),
+        ("big = 123456789012345678.91", true),
+        ("big = 123456789012345678.92", false),
         ("big = '123456789012345678.91'", true),
         ("price = '123456.78'", true),
         ("d = 0.1", true),
@@ -98,18 +100,6 @@ async fn decimals_compare_with_numbers_as_written() {
             finds(&db, filter, std::slice::from_ref(&param)).await,
             expected,
             "{filter} {param}"
-        );
-    }
-    // A number that a DOUBLE cannot hold is refused rather than quietly not found.
-    for sql in [
-        "SELECT id FROM t WHERE big = 123456789012345678.91",
-        "SELECT id FROM t WHERE id = 123 AND big = 123456789012345678.91",
-    ] {
-        let error = db.error(&root(), sql).await;
-        assert_eq!(error.code, ErrorCode::InvalidSql, "{sql}: {error:?}");
-        assert!(
-            error.hint.is_some_and(|hint| hint.contains("as text")),
-            "{sql}"
         );
     }
 }

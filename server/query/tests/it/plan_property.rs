@@ -375,7 +375,7 @@ fn evaluated(
         effort: Effort::new(Effort::LARGE),
     };
     let values = rows.iter().map(|row| {
-        expr.eval(&RowValues::new(row, SeqId(1)), &context)
+        expr.eval_shown(&RowValues::new(row, SeqId(1)), &context)
             .map(|value| cell(&value))
     });
     Some(

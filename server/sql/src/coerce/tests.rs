@@ -71,7 +71,7 @@ fn each_pair_of_types_is_taken_or_refused_as_documented() {
             }
             D::Text => vec!["Text", "Json", "Uuid"],
             D::Timestamp | D::DateTime => vec!["Timestamp", "DateTime", "Date"],
-            D::Date => vec!["Date"],
+            D::Date => vec!["Date", "Timestamp"],
             D::Time => vec!["Time"],
             D::Json => vec!["Json"],
             D::Bytes => vec!["Bytes"],
@@ -278,7 +278,7 @@ fn times_are_read_from_iso_text() {
         &[
             text("2023-02-29"),
             text("2024-02-29T00:00:00"),
-            V::Timestamp(0),
+            V::Timestamp(1),
             V::BigInt(1),
         ],
     );

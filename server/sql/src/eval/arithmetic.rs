@@ -4,11 +4,17 @@ use kalam_link_core::{DataType, Decimal, Value};
 
 use super::wrong_type;
 use crate::coerce::{canonical, canonical_single};
+use crate::decimals::{self, Digits};
 use crate::error::Error;
-use crate::expr::Arithmetic;
-use crate::expr::types::decimal_scale;
+use crate::expr::{Arithmetic, Ty};
 
-pub(crate) fn apply(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Error> {
+/// `types` are those of the two expressions, on which the digits of a decimal result depend.
+pub(crate) fn apply(
+    operator: Arithmetic,
+    left: &Value,
+    right: &Value,
+    types: [Ty; 2],
+) -> Result<Value, Error> {
     use Value as V;
     match (left, right) {
         (V::Null, _) | (_, V::Null) => Ok(V::Null),
@@ -27,7 +33,10 @@ pub(crate) fn apply(operator: Arithmetic, left: &Value, right: &Value) -> Result
             integers(operator, whole(left)?, whole(right)?).map(V::BigInt)
         }
         (V::Date(_), _) | (_, V::Date(_)) => dates(operator, left, right),
-        (V::Double(_), _) | (_, V::Double(_)) => Ok(V::Double(canonical(floats(
+        (V::Double(_), _)
+        | (_, V::Double(_))
+        | (V::Float(_), V::Decimal(_))
+        | (V::Decimal(_), V::Float(_)) => Ok(V::Double(canonical(floats(
             operator,
             double(left)?,
             double(right)?,
@@ -38,7 +47,9 @@ pub(crate) fn apply(operator: Arithmetic, left: &Value, right: &Value) -> Result
             single(right)?,
         )))),
         (V::Decimal(_), _) | (_, V::Decimal(_)) => {
-            decimals(operator, decimal(left)?, decimal(right)?).map(V::Decimal)
+            let (a, b) = (decimal(left)?, decimal(right)?);
+            let result = digits(a, types[0]).result(operator, digits(b, types[1]));
+            decimals::compute(operator, a, b, result.scale).map(V::Decimal)
         }
         _ => Err(wrong_type(
             "a number",
@@ -112,29 +123,11 @@ fn singles(operator: Arithmetic, a: f32, b: f32) -> f32 {
     }
 }
 
-fn decimals(operator: Arithmetic, a: Decimal, b: Decimal) -> Result<Decimal, Error> {
-    let scale = decimal_scale(operator, a.scale(), b.scale()).ok_or(Error::Overflow)?;
-    let widened = |number: Decimal, digits: u8| {
-        10_i128
-            .checked_pow(u32::from(digits))
-            .and_then(|factor| number.unscaled().checked_mul(factor))
-            .ok_or(Error::Overflow)
-    };
-    let aligned = |number: Decimal| widened(number, scale.saturating_sub(number.scale()));
-    let divides = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
-    if divides && b.unscaled() == 0 {
-        return Err(Error::DivisionByZero);
-    }
-    let unscaled = match operator {
-        Arithmetic::Add => aligned(a)?.checked_add(aligned(b)?),
-        Arithmetic::Subtract => aligned(a)?.checked_sub(aligned(b)?),
-        Arithmetic::Multiply => a.unscaled().checked_mul(b.unscaled()),
-        Arithmetic::Divide => widened(a, scale - a.scale() + b.scale())?.checked_div(b.unscaled()),
-        Arithmetic::Remainder => aligned(a)?.checked_rem(aligned(b)?),
-    };
-    unscaled
-        .and_then(|unscaled| Decimal::new(unscaled, scale))
-        .ok_or(Error::Overflow)
+/// What depends on a parameter has the digits of its value.
+fn digits(number: Decimal, ty: Ty) -> Digits {
+    ty.known()
+        .and_then(Digits::of_type)
+        .unwrap_or_else(|| Digits::of(number))
 }
 
 fn dates(operator: Arithmetic, left: &Value, right: &Value) -> Result<Value, Error> {
@@ -175,7 +168,7 @@ fn double(value: &Value) -> Result<f64, Error> {
     match value {
         Value::Double(number) => Ok(*number),
         Value::Float(number) => Ok(f64::from(*number)),
-        Value::Decimal(number) => Ok(decimal_to_double(*number)),
+        Value::Decimal(number) => Ok(decimals::to_double(*number)),
         Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(whole(value)? as f64),
         other => Err(wrong_type("a number", other)),
     }
@@ -183,25 +176,14 @@ fn double(value: &Value) -> Result<f64, Error> {
 
 #[expect(
     clippy::cast_precision_loss,
-    clippy::cast_possible_truncation,
     reason = "DataFusion computes other numbers with FLOAT as FLOAT"
 )]
 fn single(value: &Value) -> Result<f32, Error> {
     match value {
         Value::Float(number) => Ok(*number),
-        Value::Decimal(number) => Ok(decimal_to_double(*number) as f32),
         Value::SmallInt(_) | Value::Int(_) | Value::BigInt(_) => Ok(whole(value)? as f32),
         other => Err(wrong_type("a number", other)),
     }
-}
-
-/// As Arrow converts: divided by the power of ten, not read from the digits.
-#[expect(
-    clippy::cast_precision_loss,
-    reason = "a conversion to floating point rounds"
-)]
-pub(crate) fn decimal_to_double(number: Decimal) -> f64 {
-    number.unscaled() as f64 / 10_f64.powi(i32::from(number.scale()))
 }
 
 fn decimal(value: &Value) -> Result<Decimal, Error> {

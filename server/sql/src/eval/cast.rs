@@ -1,4 +1,4 @@
-//! CAST between types, with the results of Arrow's cast kernels.
+//! CAST between types, with the results that the planner gives.
 
 use std::borrow::Cow;
 
@@ -6,12 +6,12 @@ use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, SecondsFormat};
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Decimal, Value};
 
-use super::arithmetic::decimal_to_double;
 use super::wrong_type;
 use crate::coerce::time::{
     DAY_MICROS, EPOCH_DAYS_FROM_CE, Form, SECOND_MICROS, parse_date, parse_date_time, parse_time,
 };
 use crate::coerce::{canonical, canonical_single, check_json, embedding_from_json};
+use crate::decimals::{self, Digits};
 use crate::error::Error;
 use crate::expr::OnFailure;
 use crate::expr::types::{is_numeric, is_text};
@@ -143,11 +143,17 @@ fn to_integer(value: &Value, target: DataType) -> Result<i64, Error> {
         Value::SmallInt(number) => Ok(i64::from(*number)),
         Value::Int(number) => Ok(i64::from(*number)),
         Value::BigInt(number) => Ok(*number),
-        Value::Float(number) => truncate(f64::from(*number)).ok_or(out_of_range),
-        Value::Double(number) => truncate(*number).ok_or(out_of_range),
+        Value::Float(number) => nearest(f64::from(*number)).ok_or(out_of_range),
+        Value::Double(number) => nearest(*number).ok_or(out_of_range),
         Value::Decimal(number) => {
-            let unit = 10_i128.pow(u32::from(number.scale()));
-            i64::try_from(number.unscaled() / unit).map_err(|_| out_of_range)
+            let whole = decimals::round(
+                *number,
+                Digits {
+                    precision: Decimal::PRECISION_MAX,
+                    scale: 0,
+                },
+            )?;
+            i64::try_from(whole.unscaled()).map_err(|_| out_of_range)
         }
         Value::Date(days) => Ok(i64::from(*days)),
         Value::Timestamp(micros) | Value::DateTime(micros) | Value::Time(micros) => Ok(*micros),
@@ -158,11 +164,13 @@ fn to_integer(value: &Value, target: DataType) -> Result<i64, Error> {
     }
 }
 
-/// Towards zero; `None` beyond BIGINT.
+/// Halves go to the even number, as in PostgreSQL; `None` beyond BIGINT.
 #[expect(clippy::cast_possible_truncation, reason = "the range was checked")]
-fn truncate(number: f64) -> Option<i64> {
+fn nearest(number: f64) -> Option<i64> {
     const BOUND: f64 = 9_223_372_036_854_775_808.0;
-    (-BOUND..BOUND).contains(&number).then_some(number as i64)
+    (-BOUND..BOUND)
+        .contains(&number)
+        .then_some(number.round_ties_even() as i64)
 }
 
 #[expect(
@@ -173,7 +181,7 @@ fn to_double(value: &Value) -> Result<f64, Error> {
     match value {
         Value::Float(number) => Ok(f64::from(*number)),
         Value::Double(number) => Ok(*number),
-        Value::Decimal(number) => Ok(decimal_to_double(*number)),
+        Value::Decimal(number) => Ok(decimals::to_double(*number)),
         Value::Text(text) | Value::Json(text) => text
             .trim_ascii()
             .parse()
@@ -201,58 +209,22 @@ fn to_float(value: &Value) -> Result<f32, Error> {
 }
 
 fn to_decimal(value: &Value, precision: u8, scale: u8) -> Result<Decimal, Error> {
-    let target = DataType::Decimal { precision, scale };
+    let digits = Digits { precision, scale };
+    let target = digits.data_type();
     match value {
-        Value::Float(number) => float_to_decimal(f64::from(*number), precision, scale),
-        Value::Double(number) => float_to_decimal(*number, precision, scale),
-        Value::Decimal(number) => round(*number, precision, scale),
+        Value::Float(number) => decimals::from_float(number, digits),
+        Value::Double(number) => decimals::from_float(number, digits),
+        Value::Decimal(number) => decimals::round(*number, digits),
         Value::Text(text) | Value::Json(text) => {
-            let digits = text.trim();
-            if digits.contains(['e', 'E']) {
-                return Err(invalid(text, target));
-            }
-            let number = digits.parse().map_err(|_| invalid(text, target))?;
-            round(number, precision, scale)
+            let number = text
+                .trim()
+                .parse()
+                .ok()
+                .filter(|_| !text.contains(['e', 'E']));
+            decimals::round(number.ok_or_else(|| invalid(text, target))?, digits)
         }
-        other => round(to_integer(other, target)?.into(), precision, scale),
+        other => decimals::round(to_integer(other, target)?.into(), digits),
     }
-}
-
-#[expect(clippy::cast_possible_truncation, reason = "the range was checked")]
-fn float_to_decimal(number: f64, precision: u8, scale: u8) -> Result<Decimal, Error> {
-    // 10^38 as a float: past it no decimal has enough digits.
-    const BOUND: f64 = 1e38;
-    let unscaled = (10_f64.powi(i32::from(scale)) * number).round();
-    let in_range = (-BOUND..BOUND).contains(&unscaled);
-    in_range
-        .then(|| Decimal::new(unscaled as i128, scale))
-        .flatten()
-        .and_then(|decimal| decimal.rescale(precision, scale).ok())
-        .ok_or(Error::OutOfRange {
-            data_type: DataType::Decimal { precision, scale },
-        })
-}
-
-/// To another scale, halves away from zero.
-fn round(number: Decimal, precision: u8, scale: u8) -> Result<Decimal, Error> {
-    let out_of_range = Error::OutOfRange {
-        data_type: DataType::Decimal { precision, scale },
-    };
-    let rounded = if scale < number.scale() {
-        let unit = 10_i128.pow(u32::from(number.scale() - scale));
-        let (whole, rest) = (number.unscaled() / unit, number.unscaled() % unit);
-        let up = if rest.abs() >= unit / 2 {
-            rest.signum()
-        } else {
-            0
-        };
-        Decimal::new(whole + up, scale)
-    } else {
-        Some(number)
-    };
-    rounded
-        .and_then(|number| number.rescale(precision, scale).ok())
-        .ok_or(out_of_range)
 }
 
 fn to_micros(value: &Value, target: DataType) -> Result<i64, Error> {
@@ -328,6 +300,15 @@ pub(crate) fn to_text(value: &Value) -> Result<String, Error> {
             return Err(wrong_type("a value with a text form", value));
         }
     })
+}
+
+/// A TIMESTAMP that is joined to text, as PostgreSQL writes it: `2026-01-31 12:30:00.25`.
+pub fn timestamp_in_text(micros: i64) -> Result<String, Error> {
+    let mut text = instant(micros, DataType::Timestamp)?.to_string();
+    if text.contains('.') {
+        text.truncate(text.trim_end_matches('0').len());
+    }
+    Ok(text)
 }
 
 /// Plain digits inside `plain`, else with an exponent; always with a sign that it is no integer.

@@ -75,7 +75,7 @@ fn integer(value: &Value) -> Option<i64> {
     }
 }
 
-/// As DOUBLE, for integers and floats. Decimals compare with floats as decimals.
+/// As DOUBLE, for integers and floats.
 #[expect(
     clippy::cast_precision_loss,
     reason = "DataFusion compares a BIGINT with a DOUBLE as DOUBLE"

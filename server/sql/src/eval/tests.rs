@@ -241,7 +241,7 @@ proptest! {
     fn no_pair_of_values_panics(a in any_value(), b in any_value()) {
         use crate::expr::Arithmetic as A;
         for operator in [A::Add, A::Subtract, A::Multiply, A::Divide, A::Remainder] {
-            let _ = arithmetic::apply(operator, &a, &b);
+            let _ = arithmetic::apply(operator, &a, &b, [&a, &b].map(crate::expr::Ty::of));
         }
         let _ = arithmetic::negate(&a);
         let _ = arithmetic::absolute(&a);

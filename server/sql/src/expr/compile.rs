@@ -5,11 +5,10 @@ use kalam_model::TableDef;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::literal::{self, Sign};
-use super::sides::{
-    compared_beside, number_beside, parameter_beside, to_comparable, uuid_constant,
-};
-use super::types::{arithmetic_type, comparison_type, fold_types, is_numeric, union_type};
+use super::sides::{Purpose, parameter_beside, to_comparable, unify_branches, unify_compared};
+use super::types::{arithmetic_type, is_numeric, union_type};
 use super::{Arithmetic, ColumnScope, Comparison, Expr, Letters, Node, OnFailure, Ty, Typed, Uses};
+use crate::decimals;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::effort::Effort;
@@ -38,7 +37,7 @@ pub(super) fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, 
                 (None, Some(integer)) => Value::Decimal(integer),
                 (None, None) => return Err(not_simple(ast)),
             };
-            (constant(value), exact)
+            (compiler.number(value), exact)
         }
         None => (compiler.expr(ast)?, None),
     };
@@ -114,9 +113,27 @@ impl Compiler<'_> {
             ));
         }
         self.depth += 1;
+        let declared_before = self.uses.declared_decimals;
         let compiled = self.expr_inside(ast);
         self.depth -= 1;
-        compiled.map(fold)
+        let compiled = compiled?;
+        let declares = matches!(compiled.node, Node::Column(_) | Node::Excluded(_))
+            || matches!(ast, ast::Expr::Cast { .. } | ast::Expr::TypedString(_));
+        match compiled.ty {
+            Ty::Known(DataType::Decimal { .. }) => {
+                self.uses.declared_decimals += usize::from(declares)
+            }
+            Ty::Known(_) | Ty::Null => self.uses.declared_decimals = declared_before,
+            Ty::Unknown => {}
+        }
+        Ok(fold(compiled))
+    }
+
+    fn number(&mut self, value: Value) -> Typed {
+        if matches!(value, Value::Decimal(number) if !decimals::fits_double(number)) {
+            self.uses.declared_decimals += 1;
+        }
+        constant(value)
     }
 
     fn expr_inside(&mut self, ast: &ast::Expr) -> Result<Typed, Error> {
@@ -201,7 +218,7 @@ impl Compiler<'_> {
     fn value(&mut self, value: &ast::Value, ast: &ast::Expr) -> Result<Typed, Error> {
         match value {
             ast::Value::Number(digits, _) => literal::number(digits, Sign::Plus)?
-                .map(constant)
+                .map(|number| self.number(number))
                 .ok_or_else(|| not_simple(ast)),
             ast::Value::Placeholder(text) => {
                 self.uses.parameters = true;
@@ -283,7 +300,7 @@ impl Compiler<'_> {
                 }) = inner
                 {
                     return literal::number(digits, sign)?
-                        .map(constant)
+                        .map(|number| self.number(number))
                         .ok_or_else(|| not_simple(ast));
                 }
                 let input = self.expr(inner)?;
@@ -333,16 +350,13 @@ impl Compiler<'_> {
         if let Some(shifted) = self.shifted(left, op, right, ast)? {
             return Ok(shifted);
         }
-        let [a, b] = [self.expr(left)?, self.expr(right)?];
+        let purpose = match arithmetic {
+            Arithmetic::Divide | Arithmetic::Remainder => Purpose::Division,
+            _ => Purpose::ExactResult,
+        };
+        let [a, b] = self.sides([left, right], purpose)?;
         let types = [a.ty, b.ty];
         let operands = [parameter_beside(a, types[1]), parameter_beside(b, types[0])];
-        let operands = match (op, operands) {
-            (BinaryOperator::Plus | BinaryOperator::Minus | BinaryOperator::Multiply, [a, b]) => [
-                number_beside(a, left, types[1]).0,
-                number_beside(b, right, types[0]).0,
-            ],
-            (_, operands) => operands,
-        };
         let ty = arithmetic_type(arithmetic, operands[0].ty, operands[1].ty)
             .ok_or_else(|| not_simple(ast))?;
         Ok(Typed {
@@ -433,11 +447,7 @@ impl Compiler<'_> {
         right: &ast::Expr,
         ast: &ast::Expr,
     ) -> Result<[Typed; 2], Error> {
-        let sides = [self.expr(left)?, self.expr(right)?];
-        let types = [sides[0].ty, sides[1].ty];
-        let [a, b] = sides;
-        let left = compared_beside(a, left, types[1], ast)?;
-        let right = compared_beside(b, right, types[0], ast)?;
+        let [left, right] = self.sides([left, right], Purpose::Comparison)?;
         let (left_type, right_type) = (left.ty.known(), right.ty.known());
         Ok([
             to_comparable(left, right_type, ast)?,
@@ -471,11 +481,9 @@ impl Compiler<'_> {
         list: &[ast::Expr],
         ast: &ast::Expr,
     ) -> Result<Typed, Error> {
-        let input = self.expr(input)?;
-        let list = list
-            .iter()
-            .map(|item| compared_beside(self.expr(item)?, item, input.ty, ast))
-            .collect::<Result<Vec<_>, _>>()?;
+        let written: Vec<_> = std::iter::once(input).chain(list).collect();
+        let mut list = self.operands(&written, Purpose::Comparison)?;
+        let input = list.remove(0);
         let (mut list, input) = unify_compared(list, input, ast)?;
         list.shrink_to_fit();
         Ok(boolean(Node::InList {
@@ -485,13 +493,8 @@ impl Compiler<'_> {
     }
 
     fn between(&mut self, operands: [&ast::Expr; 3], ast: &ast::Expr) -> Result<Typed, Error> {
-        let [input, low, high] = operands;
-        let input = self.expr(input)?;
-        let bounds = vec![
-            compared_beside(self.expr(low)?, low, input.ty, ast)?,
-            compared_beside(self.expr(high)?, high, input.ty, ast)?,
-        ];
-        let (bounds, input) = unify_compared(bounds, input, ast)?;
+        let [input, low, high] = self.sides(operands, Purpose::Comparison)?;
+        let (bounds, input) = unify_compared(vec![low, high], input, ast)?;
         let [low, high] = <[Typed; 2]>::try_from(bounds).map_err(|_| not_simple(ast))?;
         Ok(boolean(Node::Between(Box::new([input, low, high]))))
     }
@@ -549,19 +552,25 @@ impl Compiler<'_> {
         otherwise: Option<&ast::Expr>,
         ast: &ast::Expr,
     ) -> Result<Typed, Error> {
-        let mut whens = Vec::with_capacity(conditions.len());
-        let mut results = Vec::with_capacity(conditions.len() + 1);
-        for ast::CaseWhen { condition, result } in conditions {
-            whens.push(self.expr(condition)?);
-            results.push(self.expr(result)?);
-        }
-        results
-            .push(otherwise.map_or(Ok(constant(Value::Null)), |otherwise| self.expr(otherwise))?);
+        let declared_before = self.uses.declared_decimals;
+        let asked: Vec<_> = operand
+            .into_iter()
+            .chain(conditions.iter().map(|when| &when.condition))
+            .collect();
+        let mut whens = self.operands(&asked, Purpose::Comparison)?;
+        self.uses.declared_decimals = declared_before;
+        let given: Vec<_> = conditions
+            .iter()
+            .map(|when| &when.result)
+            .chain(otherwise)
+            .collect();
+        let mut results = self.operands(&given, Purpose::ExactResult)?;
+        results.resize_with(conditions.len() + 1, || constant(Value::Null));
         let operand = match operand {
             None if whens.iter().all(|when| when.ty.may_be_boolean()) => None,
             None => return Err(not_simple(ast)),
-            Some(operand) => {
-                let operand = self.expr(operand)?;
+            Some(_) => {
+                let operand = whens.remove(0);
                 let (unified, operand) = unify_compared(whens, operand, ast)?;
                 whens = unified;
                 Some(Box::new(operand))
@@ -598,10 +607,7 @@ impl Compiler<'_> {
         arguments: &[&ast::Expr],
         ast: &ast::Expr,
     ) -> Result<Typed, Error> {
-        let arguments = arguments
-            .iter()
-            .map(|argument| self.expr(argument))
-            .collect::<Result<Vec<_>, _>>()?;
+        let arguments = self.operands(arguments, Purpose::ExactResult)?;
         self.uses.volatile |= function.is_volatile();
         let (arguments, ty) = match function.common_type() {
             Some(common) => unify_branches(arguments, common, ast)?,
@@ -653,59 +659,6 @@ fn negate_if(negated: bool, input: Typed) -> Typed {
 
 pub(super) const fn has_text_form(data_type: DataType) -> bool {
     !matches!(data_type, DataType::Bytes | DataType::Embedding(_))
-}
-
-/// Brings all to the one type in which DataFusion compares them.
-pub(super) fn unify_compared(
-    others: Vec<Typed>,
-    input: Typed,
-    ast: &ast::Expr,
-) -> Result<(Vec<Typed>, Typed), Error> {
-    let types = std::iter::once(input.ty).chain(others.iter().map(|other| other.ty));
-    let common = fold_types(types, comparison_type)
-        .ok_or_else(|| not_simple(ast))?
-        .known();
-    let input_type = input.ty.known();
-    let others = others
-        .into_iter()
-        .map(|other| {
-            let other = match input_type {
-                Some(input_type) => uuid_constant(other, input_type)?,
-                None => other,
-            };
-            let parameter = matches!(other.node, Node::Parameter { .. });
-            to_comparable(other, if parameter { input_type } else { common }, ast)
-        })
-        .collect::<Result<_, _>>()?;
-    Ok((others, to_comparable(input, common, ast)?))
-}
-
-pub(super) fn unify_branches(
-    branches: Vec<Typed>,
-    common: fn(DataType, DataType) -> Option<DataType>,
-    ast: &ast::Expr,
-) -> Result<(Vec<Typed>, Ty), Error> {
-    // Chosen from, a UUID is text to DataFusion; the planner then knows which text stands for one.
-    if branches
-        .iter()
-        .any(|branch| branch.ty == Ty::Known(DataType::Uuid))
-    {
-        return Err(not_simple(ast));
-    }
-    let ty = fold_types(branches.iter().map(|branch| branch.ty), common)
-        .ok_or_else(|| not_simple(ast))?;
-    // NULL in every branch is text to DataFusion, where a column needs a type.
-    let Some(target) = ty.known() else {
-        return Ok((branches, ty));
-    };
-    let branches = branches
-        .into_iter()
-        .map(|branch| match branch.ty {
-            Ty::Known(own) if own != target => cast_to(branch, target, OnFailure::Error, ast),
-            _ => Ok(branch),
-        })
-        .collect::<Result<_, _>>()?;
-    Ok((branches, ty))
 }
 
 pub(super) fn cast_to(

@@ -5,8 +5,8 @@ use chrono::{DateTime, Months, TimeDelta};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast::{self, BinaryOperator};
 
-use super::compile::{Compiler, not_simple};
-use super::{Node, Ty, Typed};
+use super::compile::{Compiler, cast_to, not_simple};
+use super::{Node, OnFailure, Ty, Typed};
 use crate::coerce::time::SECOND_MICROS;
 use crate::error::Error;
 use crate::eval::{type_of, wrong_type};
@@ -123,7 +123,10 @@ impl Compiler<'_> {
             _ => return Ok(None),
         };
         let by = by.ok_or_else(|| not_simple(ast))?;
-        let input = self.expr(time)?;
+        let mut input = self.expr(time)?;
+        if input.ty == Ty::Known(DataType::Date) {
+            input = cast_to(input, DataType::Timestamp, OnFailure::Error, ast)?;
+        }
         if !matches!(
             input.ty,
             Ty::Known(DataType::Timestamp | DataType::DateTime)

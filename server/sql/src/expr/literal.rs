@@ -3,6 +3,7 @@
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
 
+use crate::decimals::{self, Digits};
 use crate::error::Error;
 
 /// Sign in front of a number.
@@ -12,8 +13,8 @@ pub(super) enum Sign {
     Minus,
 }
 
-/// A number as DataFusion types it: BIGINT if it fits, DOUBLE if it has a point or an exponent. `None` for an integer
-/// beyond BIGINT, whose type only its place can tell.
+/// A number as the planner types it: BIGINT if it fits, a decimal with a point, DOUBLE with an exponent. `None` for an
+/// integer beyond BIGINT, whose type only its place can tell.
 pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
     let signed = signed(digits, sign);
     if let Ok(integer) = signed.parse::<i64>() {
@@ -24,6 +25,9 @@ pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
         .all(|byte| byte.is_ascii_digit() || byte == b'-')
     {
         return Ok(None);
+    }
+    if let Some(number) = decimals::literal(&signed) {
+        return Ok(Some(Value::Decimal(number)));
     }
     match signed.parse::<f64>() {
         Ok(float) if float.is_finite() => Ok(Some(Value::Double(float))),
@@ -42,7 +46,7 @@ pub(super) fn exact(digits: &str, sign: Sign) -> Option<Decimal> {
     signed(digits, sign).parse().ok()
 }
 
-/// What a number with a point or an exponent means beside a decimal.
+/// What a constant DOUBLE, which is a parameter or has an exponent, means beside a decimal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum BesideDecimal {
     /// The decimal that was written, and its type.
@@ -56,22 +60,7 @@ pub enum BesideDecimal {
 /// Digits that a DOUBLE always keeps.
 const EXACT_DIGITS_MAX: usize = 15;
 
-/// The DOUBLE of a number with more digits than it keeps, if it looks as if it had kept them: 9999999999999999.99 becomes
-/// 1e16. `digits` is the number as it is written.
-#[must_use]
-pub fn rounded_unseen(digits: &str) -> Option<f64> {
-    if !has_more_digits(digits) {
-        return None;
-    }
-    let digits = signed(digits, Sign::Plus);
-    if digits.parse::<i64>().is_ok() {
-        return None;
-    }
-    let number = digits.parse::<f64>().ok().filter(|n| n.is_finite())?;
-    (beside_decimal(number) != BesideDecimal::Rounded).then_some(number)
-}
-
-/// Whether `number`, into which something else has parsed what was `written`, is such a DOUBLE.
+/// Whether `number` has lost digits that were `written`, but looks as if it had not: 9999999999999999.99 becomes 1e16.
 pub(crate) fn is_rounded_unseen(written: &str, number: f64) -> bool {
     has_more_digits(written) && beside_decimal(number) != BesideDecimal::Rounded
 }
@@ -96,9 +85,7 @@ pub fn beside_decimal(number: f64) -> BesideDecimal {
     let Ok(decimal) = shown.parse::<Decimal>() else {
         return BesideDecimal::Float;
     };
-    let digits = decimal.unscaled().unsigned_abs().checked_ilog10();
-    let digits = digits.map_or(1, |log| u8::try_from(log + 1).unwrap_or(u8::MAX));
-    let (precision, scale) = (digits.max(decimal.scale()), decimal.scale());
+    let Digits { precision, scale } = Digits::of(decimal);
     if precision > PRECISION_MAX || scale > SCALE_MAX {
         return BesideDecimal::Float;
     }

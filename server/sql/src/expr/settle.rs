@@ -2,15 +2,14 @@
 //! types that depended on them are settled by the rules by which they were compiled. What remains depends on the row
 //! alone.
 
-use kalam_link_core::{DataType, UserId, Value};
+use kalam_link_core::{UserId, Value};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
 use super::compile::{
-    cast_to, constant, depends_on_constants_alone, fold, has_text_form, not_simple, unify_branches,
-    unify_compared,
+    cast_to, constant, depends_on_constants_alone, fold, has_text_form, not_simple,
 };
-use super::sides::to_comparable;
+use super::sides::{to_comparable, unify_branches, unify_compared};
 use super::types::{arithmetic_type, is_numeric, union_type};
 use super::{Node, RowValues, Ty, Typed};
 use crate::error::Error;
@@ -37,11 +36,19 @@ impl Settle<'_> {
             Node::Parameter { index, data_type } => {
                 return params::read(self.params, index, data_type).map(constant);
             }
+            Node::NumberParameter(index) => {
+                return params::read_number(self.params, index).map(constant);
+            }
             Node::Cast {
                 input,
                 target,
                 on_failure,
-            } => return cast_to(self.expr(*input)?, target, on_failure, self.ast),
+            } => {
+                if let Node::Parameter { index, .. } = input.node {
+                    params::check_unit(self.params, index, target)?;
+                }
+                return cast_to(self.expr(*input)?, target, on_failure, self.ast);
+            }
             Node::Shift { input, by } => {
                 let input = Box::new(self.expr(*input)?);
                 (Node::Shift { input, by }, ty)
@@ -215,7 +222,6 @@ impl Settle<'_> {
     pub(crate) fn filter(&self, root: Typed) -> Result<Typed, Error> {
         let root = self.condition(root)?;
         check_constants(&root)?;
-        self.check(!has_hidden_double_beside_decimal(&root))?;
         Ok(root)
     }
 
@@ -253,27 +259,4 @@ fn check_constants(typed: &Typed) -> Result<(), Error> {
         return Ok(());
     }
     typed.parts().into_iter().try_for_each(check_constants)
-}
-
-/// Whether a DOUBLE that is the same for every row, but not written as a number, is compared with a DECIMAL: which
-/// decimal it means depends on what the planner has evaluated before it looks.
-fn has_hidden_double_beside_decimal(typed: &Typed) -> bool {
-    let parts = typed.parts();
-    let hidden = |part: &&Typed| {
-        matches!(part.ty.known(), Some(DataType::Float | DataType::Double))
-            && !matches!(part.node, Node::Constant(_))
-            && !names_column(part)
-    };
-    let is_decimal = |part: &&Typed| matches!(part.ty.known(), Some(DataType::Decimal { .. }));
-    let compared = matches!(
-        typed.node,
-        Node::Compare { .. } | Node::IsDistinct(_) | Node::InList { .. } | Node::Between(_)
-    );
-    compared && parts.iter().any(is_decimal) && parts.iter().any(hidden)
-        || parts.into_iter().any(has_hidden_double_beside_decimal)
-}
-
-fn names_column(typed: &Typed) -> bool {
-    matches!(typed.node, Node::Column(_) | Node::Excluded(_) | Node::Seq)
-        || typed.parts().into_iter().any(names_column)
 }

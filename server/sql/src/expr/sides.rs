@@ -5,34 +5,84 @@ use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
 
-use super::compile::{cast_to, lone_number, not_simple};
+use super::compile::{Compiler, cast_to, constant, lone_number, not_simple};
 use super::literal::{self, BesideDecimal};
-use super::types::{comparison_type, is_numeric, is_text};
+use super::types::{comparison_type, fold_types, is_decimal, is_numeric, is_text};
 use super::{Node, OnFailure, Ty, Typed};
 use crate::error::Error;
 use crate::eval::cast::invalid;
 
-/// Beside a decimal a number is the decimal that was written, not the DOUBLE next to it. Also says whether a DOUBLE has
-/// lost what was written.
-pub(super) fn number_beside(side: Typed, written: &ast::Expr, beside: Ty) -> (Typed, bool) {
-    if let (Node::Constant(Value::Double(number)), Ty::Known(DataType::Decimal { .. })) =
-        (&side.node, beside)
-        && let Some((digits, _)) = lone_number(written)
-    {
-        if literal::rounded_unseen(digits).is_some() {
-            return (side, true);
+/// What the operands of an operator are used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Comparison,
+    /// `+`, `-`, `*`, and the choice of one of them.
+    ExactResult,
+    /// `/` and `%`.
+    Division,
+}
+
+impl Compiler<'_> {
+    /// Operands that meet in one type. Beside a decimal, constants and parameters count by their digits.
+    pub(super) fn operands(
+        &mut self,
+        written: &[&ast::Expr],
+        purpose: Purpose,
+    ) -> Result<Vec<Typed>, Error> {
+        let declared_before = self.uses.declared_decimals;
+        let mut operands = written
+            .iter()
+            .map(|ast| self.expr(ast))
+            .collect::<Result<Vec<_>, _>>()?;
+        if !operands
+            .iter()
+            .any(|operand| operand.ty.known().is_some_and(is_decimal))
+        {
+            return Ok(operands);
         }
-        return match literal::beside_decimal(*number) {
-            BesideDecimal::Exact(decimal, data_type) => {
-                let ty = Ty::Known(data_type);
-                let node = Node::Constant(Value::Decimal(decimal));
-                (Typed { node, ty }, false)
+        let is_declared = self.uses.declared_decimals > declared_before;
+        for (operand, ast) in operands.iter_mut().zip(written) {
+            match &operand.node {
+                Node::Parameter { index, .. } if !is_declared => {
+                    operand.node = Node::NumberParameter(*index)
+                }
+                Node::Constant(Value::Text(text)) if purpose == Purpose::Comparison => {
+                    if let Ok(number) = text.trim().parse() {
+                        *operand = constant(Value::Decimal(number));
+                    }
+                }
+                Node::Constant(Value::Double(number))
+                    if is_declared
+                        && purpose != Purpose::Division
+                        && lone_number(ast).is_some() =>
+                {
+                    match literal::beside_decimal(*number) {
+                        BesideDecimal::Exact(number, _) => {
+                            *operand = constant(Value::Decimal(number))
+                        }
+                        BesideDecimal::Rounded if purpose == Purpose::Comparison => {
+                            return Err(not_simple(ast));
+                        }
+                        BesideDecimal::Rounded | BesideDecimal::Float => {}
+                    }
+                }
+                _ => {}
             }
-            BesideDecimal::Rounded => (side, true),
-            BesideDecimal::Float => (side, false),
-        };
+        }
+        Ok(operands)
     }
-    (side, false)
+
+    /// [`operands`](Self::operands) whose number is known.
+    pub(super) fn sides<const N: usize>(
+        &mut self,
+        written: [&ast::Expr; N],
+        purpose: Purpose,
+    ) -> Result<[Typed; N], Error> {
+        let operands = self.operands(&written, purpose)?;
+        Ok(operands
+            .try_into()
+            .expect("each expression gives one operand"))
+    }
 }
 
 /// In arithmetic a parameter is a number in any form that cells of the other side's type have.
@@ -52,19 +102,6 @@ pub(super) fn parameter_beside(side: Typed, beside: Ty) -> Typed {
             ty: side.ty,
         },
         (node, _) => Typed { node, ty: side.ty },
-    }
-}
-
-/// [`number_beside`] for comparisons, where a number that was rounded would quietly not match.
-pub(super) fn compared_beside(
-    side: Typed,
-    written: &ast::Expr,
-    beside: Ty,
-    ast: &ast::Expr,
-) -> Result<Typed, Error> {
-    match number_beside(side, written, beside) {
-        (_, true) => Err(not_simple(ast)),
-        (side, false) => Ok(side),
     }
 }
 
@@ -103,6 +140,7 @@ pub(super) fn to_comparable(
     let common = comparison_type(own, other).ok_or_else(|| not_simple(ast))?;
     let settled = own == common
         || is_text(common)
+        || is_decimal(common)
         || matches!(common, DataType::Timestamp | DataType::DateTime) && !is_text(own);
     let constant = matches!(side.node, Node::Constant(_));
     if settled || !constant {
@@ -113,7 +151,7 @@ pub(super) fn to_comparable(
 }
 
 /// A text beside a UUID is a UUID, in whatever form it is written; what is none is a mistake and not just another text.
-pub(super) fn uuid_constant(mut side: Typed, beside: DataType) -> Result<Typed, Error> {
+fn uuid_constant(mut side: Typed, beside: DataType) -> Result<Typed, Error> {
     if beside == DataType::Uuid
         && let Node::Constant(Value::Text(text)) = &mut side.node
     {
@@ -136,4 +174,57 @@ pub(crate) const fn takes_cells(data_type: DataType) -> bool {
             | DataType::Bytes
             | DataType::Uuid
     )
+}
+
+/// Brings all to the one type in which DataFusion compares them.
+pub(super) fn unify_compared(
+    others: Vec<Typed>,
+    input: Typed,
+    ast: &ast::Expr,
+) -> Result<(Vec<Typed>, Typed), Error> {
+    let types = std::iter::once(input.ty).chain(others.iter().map(|other| other.ty));
+    let common = fold_types(types, comparison_type)
+        .ok_or_else(|| not_simple(ast))?
+        .known();
+    let input_type = input.ty.known();
+    let others = others
+        .into_iter()
+        .map(|other| {
+            let other = match input_type {
+                Some(input_type) => uuid_constant(other, input_type)?,
+                None => other,
+            };
+            let parameter = matches!(other.node, Node::Parameter { .. });
+            to_comparable(other, if parameter { input_type } else { common }, ast)
+        })
+        .collect::<Result<_, _>>()?;
+    Ok((others, to_comparable(input, common, ast)?))
+}
+
+pub(super) fn unify_branches(
+    branches: Vec<Typed>,
+    common: fn(DataType, DataType) -> Option<DataType>,
+    ast: &ast::Expr,
+) -> Result<(Vec<Typed>, Ty), Error> {
+    // Chosen from, a UUID is text to DataFusion; the planner then knows which text stands for one.
+    if branches
+        .iter()
+        .any(|branch| branch.ty == Ty::Known(DataType::Uuid))
+    {
+        return Err(not_simple(ast));
+    }
+    let ty = fold_types(branches.iter().map(|branch| branch.ty), common)
+        .ok_or_else(|| not_simple(ast))?;
+    // NULL in every branch is text to DataFusion, where a column needs a type.
+    let Some(target) = ty.known() else {
+        return Ok((branches, ty));
+    };
+    let branches = branches
+        .into_iter()
+        .map(|branch| match branch.ty {
+            Ty::Known(own) if own != target => cast_to(branch, target, OnFailure::Error, ast),
+            _ => Ok(branch),
+        })
+        .collect::<Result<_, _>>()?;
+    Ok((branches, ty))
 }

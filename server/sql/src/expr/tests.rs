@@ -52,10 +52,10 @@ fn literals_have_the_types_of_datafusion() {
         ("9223372036854775807", V::BigInt(i64::MAX)),
         ("9223372036854775808", decimal("9223372036854775808")),
         ("(-1)", V::BigInt(-1)),
-        ("1.5", V::Double(1.5)),
-        ("-1.5", V::Double(-1.5)),
+        ("1.5", decimal("1.5")),
+        ("-1.5", decimal("-1.5")),
         ("1e3", V::Double(1000.0)),
-        (".5", V::Double(0.5)),
+        (".5", decimal("0.5")),
         ("'it''s'", text("it's")),
         ("$$a'b$$", text("a'b")),
         ("X'00ff'", V::Bytes(vec![0, 255])),
@@ -142,22 +142,22 @@ fn integer_arithmetic_is_checked() {
 #[test]
 fn float_arithmetic_follows_ieee() {
     check_all(&[
-        ("1 / 2.0", V::Double(0.5)),
-        ("1.0 / 0", V::Double(f64::INFINITY)),
-        ("-1.0 / 0", V::Double(f64::NEG_INFINITY)),
-        ("5.5 % 2", V::Double(1.5)),
+        ("1 / 2e0", V::Double(0.5)),
+        ("1e0 / 0", V::Double(f64::INFINITY)),
+        ("-1e0 / 0", V::Double(f64::NEG_INFINITY)),
+        ("5.5e0 % 2", V::Double(1.5)),
         ("single * single", V::Float(2.25)),
         ("single + 1", V::Float(2.5)),
         ("single + double", V::Double(4.0)),
         ("-double", V::Double(-2.5)),
-        ("price / 2.0", V::Double(6.25)),
-        ("price + single", V::Float(14.0)),
+        ("price / 2e0", V::Double(6.25)),
+        ("price + single", V::Double(14.0)),
     ]);
-    assert!(matches!(eval("0.0 / 0"), Ok(V::Double(nan)) if nan.is_nan()));
+    assert!(matches!(eval("0e0 / 0"), Ok(V::Double(nan)) if nan.is_nan()));
 }
 
 #[test]
-fn decimal_arithmetic_has_the_scales_of_datafusion() {
+fn decimal_arithmetic_has_the_scales_of_the_planner() {
     check_all(&[
         ("price + price", decimal("25.00")),
         ("price + 1", decimal("13.50")),
@@ -166,9 +166,11 @@ fn decimal_arithmetic_has_the_scales_of_datafusion() {
         ("price - 1e-3", decimal("12.499")),
         ("price - CAST(0.125 AS DECIMAL(5,3))", decimal("12.375")),
         ("price * price", decimal("156.2500")),
-        ("price / 3", decimal("4.166666")),
-        ("1 / price", decimal("0.0800")),
-        ("-price / 3", decimal("-4.166666")),
+        ("price / 3", decimal("4.16666666666666666667")),
+        ("price / 2.0", decimal("6.25000000000000000000")),
+        ("0.1 + 0.2", decimal("0.3")),
+        ("1 / price", decimal("0.080000000000000000")),
+        ("-price / 3", decimal("-4.16666666666666666667")),
         ("price % 5", decimal("2.50")),
         ("-price", decimal("-12.50")),
         ("ABS(-price)", decimal("12.50")),
@@ -178,8 +180,8 @@ fn decimal_arithmetic_has_the_scales_of_datafusion() {
         ("price + small", 11, 2),
         ("price + big", 23, 2),
         ("price * price", 21, 4),
-        ("price / price", 16, 6),
-        ("big / price", 26, 4),
+        ("price / price", 30, 20),
+        ("big / price", 38, 18),
         ("price % price", 10, 2),
         ("price + NULL", 11, 2),
     ] {
@@ -194,7 +196,10 @@ fn decimal_arithmetic_has_the_scales_of_datafusion() {
         assert_eq!(fails(&format!("{wide} {operator} {wide}")), Error::Overflow);
     }
     assert_eq!(fails(&format!("{wide} / price")), Error::Overflow);
-    check_not_simple(&["CAST(1 AS DECIMAL(38,20)) * CAST(1 AS DECIMAL(38,20))"]);
+    assert_eq!(
+        eval("CAST(14 AS DECIMAL(38,20)) * CAST(14 AS DECIMAL(38,20))"),
+        Ok(decimal("196"))
+    );
 }
 
 #[test]
@@ -235,7 +240,7 @@ fn concatenation_makes_text() {
 fn functions_of_text_and_numbers() {
     check_all(&[
         ("LOWER('ÀB')", text("àb")),
-        ("UPPER('straße')", text("STRASSE")),
+        ("UPPER('straße')", text("STRAßE")),
         ("LENGTH('añb')", V::Int(3)),
         ("CHAR_LENGTH('')", V::Int(0)),
         ("character_length('😀')", V::Int(1)),
@@ -243,10 +248,10 @@ fn functions_of_text_and_numbers() {
         ("LOWER(NULL)", V::Null),
         ("ABS(-5)", V::BigInt(5)),
         ("ABS(CAST(-5 AS SMALLINT))", V::SmallInt(5)),
-        ("ABS(-1.5)", V::Double(1.5)),
+        ("ABS(-1.5)", decimal("1.5")),
         ("COALESCE(absent, 2, 1 / 0)", V::BigInt(2)),
         ("COALESCE(NULL, NULL)", V::Null),
-        ("COALESCE(small, 1.5)", V::Double(7.0)),
+        ("COALESCE(small, 1.5)", decimal("7.0")),
         ("NULLIF(1, 1)", V::Null),
         ("NULLIF(small, 8)", V::BigInt(7)),
         ("NULLIF(NULL, 1)", V::Null),
@@ -286,16 +291,16 @@ fn functions_of_the_statement_come_from_its_context() {
 }
 
 #[test]
-fn casts_convert_as_arrow_does() {
+fn casts_convert_as_the_planner_does() {
     check_all(&[
-        ("CAST(1.9 AS INT)", V::Int(1)),
-        ("CAST(-1.9 AS INT)", V::Int(-1)),
+        ("CAST(1.9 AS INT)", V::Int(2)),
+        ("CAST(-1.9 AS INT)", V::Int(-2)),
         ("'42'::BIGINT", V::BigInt(42)),
         ("CAST(' 42 ' AS BIGINT)", V::BigInt(42)),
         ("CAST(TRUE AS INT)", V::Int(1)),
         ("CAST(0 AS BOOLEAN)", V::Boolean(false)),
         ("CAST('yes' AS BOOLEAN)", V::Boolean(true)),
-        ("CAST(price AS INT)", V::Int(12)),
+        ("CAST(price AS INT)", V::Int(13)),
         ("CAST(price AS DOUBLE)", V::Double(12.5)),
         ("CAST(price AS DECIMAL(10,1))", decimal("12.5")),
         ("CAST(12.345 AS DECIMAL(10,2))", decimal("12.35")),
@@ -304,9 +309,9 @@ fn casts_convert_as_arrow_does() {
         ("CAST(1 AS TEXT)", text("1")),
         ("CAST(1.0 AS TEXT)", text("1.0")),
         ("CAST(1e16 AS TEXT)", text("1e16")),
-        ("CAST(123456789012345.0 AS TEXT)", text("123456789012345.0")),
-        ("CAST(0.00001 AS TEXT)", text("0.00001")),
-        ("CAST(0.000001 AS TEXT)", text("1e-6")),
+        ("CAST(123456789012345e0 AS TEXT)", text("123456789012345.0")),
+        ("CAST(1e-5 AS TEXT)", text("0.00001")),
+        ("CAST(1e-6 AS TEXT)", text("1e-6")),
         ("CAST(single AS TEXT)", text("1.5")),
         ("CAST(TRUE AS TEXT)", text("true")),
         ("CAST(day AS TEXT)", text("2024-02-29")),
@@ -441,12 +446,12 @@ fn times_are_moved_by_intervals() {
             "INTERVAL '1' YEAR + TIMESTAMP '2023-03-01 00:00:00' - INTERVAL '1 Week -2 seconds'",
             eval("TIMESTAMP '2024-02-23 00:00:02'").unwrap(),
         ),
+        ("day + INTERVAL '12 hours'", eval("at").unwrap()),
         ("NULLIF(utc, utc) + INTERVAL '1 day'", V::Null),
     ]);
     check_not_simple(&[
         "at + INTERVAL '1.5 days'",
         "at + INTERVAL '5'",
-        "day + INTERVAL '1 day'",
         "name + INTERVAL '1 day'",
         "INTERVAL '1 day' - at",
     ]);

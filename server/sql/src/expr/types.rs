@@ -2,9 +2,10 @@
 //!
 //! JSON and UUID are text to DataFusion, so they are text here wherever two types meet.
 
-use kalam_link_core::{DataType, Decimal, Value};
+use kalam_link_core::{DataType, Value};
 
 use super::Arithmetic;
+use crate::decimals::Digits;
 
 /// Type of a part of an expression.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,7 +26,10 @@ impl Ty {
     }
 
     pub(crate) fn of(value: &Value) -> Self {
-        value.data_type().map_or(Self::Null, Self::Known)
+        match value {
+            Value::Decimal(number) => Self::Known(Digits::of(*number).data_type()),
+            other => other.data_type().map_or(Self::Null, Self::Known),
+        }
     }
 
     /// Whether the value can be a truth value.
@@ -71,6 +75,10 @@ pub(crate) const fn is_numeric(data_type: DataType) -> bool {
         )
 }
 
+pub(crate) const fn is_decimal(data_type: DataType) -> bool {
+    matches!(data_type, DataType::Decimal { .. })
+}
+
 const fn is_point_in_time(data_type: DataType) -> bool {
     matches!(data_type, DataType::Timestamp | DataType::DateTime)
 }
@@ -85,7 +93,12 @@ fn wider_number(left: DataType, right: DataType) -> Option<DataType> {
         return Some(DataType::Double);
     }
     if either(DataType::Float) {
-        return Some(DataType::Float);
+        let has_decimal = is_decimal(left) || is_decimal(right);
+        return Some(if has_decimal {
+            DataType::Double
+        } else {
+            DataType::Float
+        });
     }
     match (integer_rank(left), integer_rank(right)) {
         (Some(a), Some(b)) => Some(if a >= b { left } else { right }),
@@ -93,49 +106,15 @@ fn wider_number(left: DataType, right: DataType) -> Option<DataType> {
     }
 }
 
-/// The decimal that holds each value of an integer type: precision and scale.
-const fn integer_as_decimal(data_type: DataType) -> Option<(u8, u8)> {
-    match data_type {
-        DataType::SmallInt => Some((5, 0)),
-        DataType::Int => Some((10, 0)),
-        DataType::BigInt => Some((20, 0)),
-        DataType::Decimal { precision, scale } => Some((precision, scale)),
-        _ => None,
-    }
-}
-
-/// The decimal as which a number is compared with decimals.
-const fn number_as_decimal(data_type: DataType) -> Option<(u8, u8)> {
-    match data_type {
-        DataType::Float => Some((14, 7)),
-        DataType::Double => Some((30, 15)),
-        other => integer_as_decimal(other),
-    }
-}
-
-fn capped(precision: u8, scale: u8) -> DataType {
-    DataType::Decimal {
-        precision: precision.clamp(1, Decimal::PRECISION_MAX),
-        scale,
-    }
-}
-
-fn wider_decimal((p1, s1): (u8, u8), (p2, s2): (u8, u8)) -> DataType {
-    let scale = s1.max(s2);
-    let whole = p1.saturating_sub(s1).max(p2.saturating_sub(s2));
-    capped(whole.saturating_add(scale), scale)
-}
-
-/// Numbers of any two types, for comparisons and branches: decimals win over floats.
+/// Numbers of any two types, for comparisons and branches: floats win over decimals, as in PostgreSQL.
 fn common_number(left: DataType, right: DataType) -> Option<DataType> {
-    let decimal = |data_type| matches!(data_type, DataType::Decimal { .. });
-    if decimal(left) || decimal(right) {
-        return Some(wider_decimal(
-            number_as_decimal(left)?,
-            number_as_decimal(right)?,
-        ));
-    }
-    wider_number(left, right)
+    wider_number(left, right).or_else(|| {
+        Some(
+            Digits::of_type(left)?
+                .common(Digits::of_type(right)?)
+                .data_type(),
+        )
+    })
 }
 
 /// The type as which two values are compared; `None` if they cannot be, or in a way of its own.
@@ -153,6 +132,8 @@ pub(crate) fn comparison_type(left: DataType, right: DataType) -> Option<DataTyp
     match (left, right) {
         _ if is_text(left) && is_text(right) => Some(D::Text),
         (D::Uuid, _) | (_, D::Uuid) => None,
+        // In the type of `0.5`, the text would be rounded to one digit.
+        (text, D::Decimal { .. }) | (D::Decimal { .. }, text) if is_text(text) => Some(D::Double),
         (text, other) | (other, text)
             if is_text(text)
                 && (is_numeric(other)
@@ -232,40 +213,9 @@ fn arithmetic_of_known(operator: Arithmetic, left: DataType, right: DataType) ->
     if let Some(number) = wider_number(left, right) {
         return Some(number);
     }
-    decimal_type(
-        operator,
-        integer_as_decimal(left)?,
-        integer_as_decimal(right)?,
+    Some(
+        Digits::of_type(left)?
+            .result(operator, Digits::of_type(right)?)
+            .data_type(),
     )
-}
-
-/// Precision and scale of the result of an operator on decimals.
-fn decimal_type(operator: Arithmetic, (p1, s1): (u8, u8), (p2, s2): (u8, u8)) -> Option<DataType> {
-    let scale = decimal_scale(operator, s1, s2)?;
-    let (whole1, whole2) = (p1.saturating_sub(s1), p2.saturating_sub(s2));
-    let precision = match operator {
-        Arithmetic::Add | Arithmetic::Subtract => {
-            whole1.max(whole2).saturating_add(scale).saturating_add(1)
-        }
-        Arithmetic::Multiply => p1.saturating_add(p2).saturating_add(1),
-        Arithmetic::Divide => (scale - s1).saturating_add(s2).saturating_add(p1),
-        Arithmetic::Remainder => whole1.min(whole2).saturating_add(scale),
-    };
-    Some(capped(precision, scale))
-}
-
-/// Scale of the result of an operator on decimals; `None` if it has more digits than a decimal can.
-pub(crate) fn decimal_scale(operator: Arithmetic, s1: u8, s2: u8) -> Option<u8> {
-    // DataFusion adds four digits to a quotient, as PostgreSQL does.
-    const QUOTIENT_DIGITS: u8 = 4;
-    match operator {
-        Arithmetic::Add | Arithmetic::Subtract | Arithmetic::Remainder => Some(s1.max(s2)),
-        Arithmetic::Multiply => s1
-            .checked_add(s2)
-            .filter(|scale| *scale <= Decimal::PRECISION_MAX),
-        Arithmetic::Divide => Some(
-            s1.saturating_add(QUOTIENT_DIGITS)
-                .min(Decimal::PRECISION_MAX),
-        ),
-    }
 }

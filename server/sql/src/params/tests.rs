@@ -158,3 +158,33 @@ fn the_highest_parameter_is_found_anywhere() {
         );
     }
 }
+
+#[test]
+fn a_number_in_another_unit_of_time_is_refused_by_the_name_of_that_unit() {
+    for (json, data_type, unit) in [
+        (json!(1_717_236_000.5), D::Timestamp, "like seconds"),
+        (
+            json!(1_717_236_000_000_i64),
+            D::DateTime,
+            "like milliseconds",
+        ),
+        (
+            json!(1_717_236_000_000_000_i64),
+            D::Date,
+            "like microseconds",
+        ),
+        (
+            json!(1_717_236_000_000_000_000_i64),
+            D::Timestamp,
+            "like nanoseconds",
+        ),
+        (json!(45_365), D::Date, "like Excel's days"),
+        (json!(1830), D::Time, "like hours and minutes"),
+    ] {
+        let message = bound(&json, data_type).unwrap_err().to_string();
+        assert!(message.contains(unit), "{message}");
+    }
+    for days in [0, -25_000, 19_875, 47_481, 2_932_896, i32::MAX] {
+        assert_eq!(bound(&json!(days), D::Date), Ok(format!("Date({days})")));
+    }
+}

@@ -133,17 +133,15 @@ fn what_fails_for_every_row_is_refused() {
 
 #[test]
 fn a_decimal_is_compared_with_numbers_as_written_or_with_columns() {
-    for taken in ["price = 12.5", "price = CAST(int AS DOUBLE)"] {
-        bound(taken, &[]).unwrap_or_else(|error| panic!("{taken}: {error}"));
-    }
-    for hidden in [
+    for taken in [
+        "price = 12.5",
+        "price = CAST(int AS DOUBLE)",
         "price = NULLIF(12.5, 1.5)",
         "price IN (1, ABS(12.5))",
         "flag OR price IS DISTINCT FROM COALESCE(NULL, 12.5)",
         "price BETWEEN 1 AND ABS(12.5)",
     ] {
-        let error = bound(hidden, &[]).expect_err(hidden);
-        assert!(matches!(error, Error::NotSimple(_)), "{hidden}: {error:?}");
+        bound(taken, &[]).unwrap_or_else(|error| panic!("{taken}: {error}"));
     }
 }
 

@@ -223,7 +223,7 @@ fn case_takes_the_first_branch_that_holds() {
             text("seven"),
         ),
         ("CASE absent WHEN NULL THEN 1 ELSE 2 END", V::BigInt(2)),
-        ("CASE WHEN TRUE THEN small ELSE 1.5 END", V::Double(7.0)),
+        ("CASE WHEN TRUE THEN small ELSE 1.5 END", decimal("7.0")),
         ("CASE WHEN TRUE THEN small ELSE name END", text("7")),
         ("CASE WHEN FALSE THEN 1 / 0 ELSE 3 END", V::BigInt(3)),
         ("CASE WHEN TRUE THEN price ELSE 1 END", decimal("12.50")),

@@ -1,0 +1,258 @@
+//! Functions of times in microseconds. DataFusion's count nanoseconds, which end in the year 2262.
+
+use std::sync::Arc;
+
+use arrow::array::{
+    Array as _, ArrayRef, AsArray as _, IntervalMonthDayNanoArray, TimestampMicrosecondArray,
+};
+use arrow::datatypes::{
+    DataType as ArrowType, DurationMicrosecondType, Int32Type, IntervalMonthDayNano, IntervalUnit,
+    TimeUnit,
+};
+use chrono::{DateTime, Datelike as _, Months, NaiveDateTime};
+use datafusion::common::{DataFusionError, Result, exec_err};
+use kalam_link_core::DataType;
+use kalam_store::arrow_types::arrow_type;
+
+use super::kernel::{Kernel, LastParsed, as_texts, converted, own_error};
+
+pub(crate) const TIMESTAMP: ArrowType = ArrowType::Timestamp(TimeUnit::Microsecond, None);
+pub(crate) const INTERVAL: ArrowType = ArrowType::Interval(IntervalUnit::MonthDayNano);
+
+pub(super) const SECOND_MICROS: i64 = 1_000_000;
+pub(super) const DAY_MICROS: i64 = 86_400 * SECOND_MICROS;
+
+/// DATETIME for a time with a zone, TIMESTAMP for anything else.
+pub(crate) fn time_type(data_type: &ArrowType) -> ArrowType {
+    match data_type {
+        ArrowType::Timestamp(_, Some(_)) => arrow_type(DataType::DateTime),
+        _ => TIMESTAMP,
+    }
+}
+
+pub(super) fn as_times(column: &ArrayRef) -> Result<TimestampMicrosecondArray> {
+    Ok(converted(column, &TIMESTAMP)?.as_primitive().clone())
+}
+
+/// A difference of two times becomes days and the rest of a day, as in PostgreSQL.
+pub(super) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
+    if !matches!(column.data_type(), ArrowType::Duration(_)) {
+        return Ok(converted(column, &INTERVAL)?.as_primitive().clone());
+    }
+    let micros = converted(column, &ArrowType::Duration(TimeUnit::Microsecond))?;
+    let split = |micros: i64| {
+        IntervalMonthDayNano::new(0, (micros / DAY_MICROS) as i32, micros % DAY_MICROS * 1_000)
+    };
+    Ok(micros
+        .as_primitive::<DurationMicrosecondType>()
+        .unary(split))
+}
+
+/// A column of the type `result` with these microseconds.
+pub(super) fn times_of(
+    rows: impl Iterator<Item = Option<Result<i64>>>,
+    result: &ArrowType,
+) -> Result<ArrayRef> {
+    let times: TimestampMicrosecondArray = rows.map(Option::transpose).collect::<Result<_>>()?;
+    Ok(Arc::new(times.with_data_type(result.clone())))
+}
+
+pub(super) fn calendar(micros: i64) -> Result<NaiveDateTime> {
+    DateTime::from_timestamp_micros(micros)
+        .map(|time| time.naive_utc())
+        .ok_or_else(out_of_range)
+}
+
+pub(super) fn out_of_range() -> DataFusionError {
+    own_error(kalam_sql::Error::OutOfRange {
+        data_type: DataType::Timestamp,
+    })
+}
+
+/// A day that the month does not have becomes its last one.
+pub(super) fn months_later(micros: i64, months: i32) -> Result<i64> {
+    let (start, by) = (calendar(micros)?, Months::new(months.unsigned_abs()));
+    let moved = if months < 0 {
+        start.checked_sub_months(by)
+    } else {
+        start.checked_add_months(by)
+    };
+    Ok(moved.ok_or_else(out_of_range)?.and_utc().timestamp_micros())
+}
+
+/// The length of an interval without its months.
+pub(super) fn fixed_micros(interval: IntervalMonthDayNano) -> Result<i64> {
+    let days = i64::from(interval.days).checked_mul(DAY_MICROS);
+    days.and_then(|days| days.checked_add(interval.nanoseconds / 1_000))
+        .ok_or_else(out_of_range)
+}
+
+/// A difference of two times as an interval.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ToInterval;
+
+impl Kernel for ToInterval {
+    fn name(&self) -> &'static str {
+        "to_interval"
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(INTERVAL)
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        Ok(Arc::new(as_intervals(&columns[0])?))
+    }
+}
+
+/// The microseconds of an interval beyond its minutes. DataFusion loses the fraction from the third second on.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct MicrosOfMinute;
+
+impl Kernel for MicrosOfMinute {
+    fn name(&self) -> &'static str {
+        "micros_of_minute"
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Int32)
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let micros = |interval: IntervalMonthDayNano| {
+            (interval.nanoseconds / 1_000 % (60 * SECOND_MICROS)) as i32
+        };
+        Ok(Arc::new(
+            as_intervals(&columns[0])?.unary::<_, Int32Type>(micros),
+        ))
+    }
+}
+
+/// `date_trunc(unit, time)`
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct DateTrunc;
+
+impl Kernel for DateTrunc {
+    fn name(&self) -> &'static str {
+        "date_trunc"
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(time_type(&types[1]))
+    }
+
+    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
+        let (units, times) = (as_texts(&columns[0])?, as_times(&columns[1])?);
+        let mut known = LastParsed::new();
+        let rows = units.iter().zip(&times).map(|(unit, time)| {
+            let time = time?;
+            Some(
+                known
+                    .get(unit?, Bins::of_unit)
+                    .and_then(|bins| bins.start_of(time)),
+            )
+        });
+        times_of(rows, result)
+    }
+}
+
+/// `date_bin(stride, time [, origin])`
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct DateBin;
+
+impl Kernel for DateBin {
+    fn name(&self) -> &'static str {
+        "date_bin"
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(time_type(&types[1]))
+    }
+
+    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
+        let (strides, times) = (as_intervals(&columns[0])?, as_times(&columns[1])?);
+        let origins = match columns.get(2) {
+            Some(origins) => as_times(origins)?,
+            None => TimestampMicrosecondArray::from_value(0, times.len()),
+        };
+        let rows = strides
+            .iter()
+            .zip(&times)
+            .zip(&origins)
+            .map(|((stride, time), origin)| {
+                let time = time?;
+                Some(Bins::of_stride(stride?, origin?).and_then(|bins| bins.start_of(time)))
+            });
+        times_of(rows, result)
+    }
+}
+
+/// Stretches of time that follow each other. One of them begins at `origin`.
+enum Bins {
+    Fixed { micros: i64, origin: i64 },
+    Calendar { months: i32, origin: i64 },
+}
+
+impl Bins {
+    fn of_unit(unit: &str) -> Result<Self> {
+        const FIRST_MONDAY: i64 = 4 * DAY_MICROS;
+        // Centuries begin with the year 1.
+        const YEAR_2001: i64 = 978_307_200 * SECOND_MICROS;
+        let fixed = |micros| Self::Fixed {
+            micros,
+            origin: FIRST_MONDAY,
+        };
+        let months = |months, origin| Self::Calendar { months, origin };
+        Ok(match unit.to_ascii_lowercase().trim_end_matches('s') {
+            "microsecond" => fixed(1),
+            "millisecond" => fixed(1_000),
+            "second" => fixed(SECOND_MICROS),
+            "minute" => fixed(60 * SECOND_MICROS),
+            "hour" => fixed(3_600 * SECOND_MICROS),
+            "day" => fixed(DAY_MICROS),
+            "week" => fixed(7 * DAY_MICROS),
+            "month" => months(1, 0),
+            "quarter" => months(3, 0),
+            "year" => months(12, 0),
+            "decade" => months(120, 0),
+            "century" => months(1_200, YEAR_2001),
+            "millennium" => months(12_000, YEAR_2001),
+            _ => {
+                return exec_err!(
+                    "date_trunc knows no unit '{unit:.60}': write second, minute, hour, day, week, month, quarter or year"
+                );
+            }
+        })
+    }
+
+    fn of_stride(stride: IntervalMonthDayNano, origin: i64) -> Result<Self> {
+        match (stride.months, fixed_micros(stride)?) {
+            (0, micros @ 1..) => Ok(Self::Fixed { micros, origin }),
+            (months @ 1.., 0) => Ok(Self::Calendar { months, origin }),
+            _ => exec_err!(
+                "the stride of date_bin is greater than zero, and either months or days and time"
+            ),
+        }
+    }
+
+    fn start_of(&self, time: i64) -> Result<i64> {
+        match *self {
+            Self::Fixed { micros, origin } => {
+                let since = time.checked_sub(origin);
+                since
+                    .and_then(|since| time.checked_sub(since.rem_euclid(micros)))
+                    .ok_or_else(out_of_range)
+            }
+            Self::Calendar { months, origin } => {
+                let month =
+                    |micros| calendar(micros).map(|time| time.year() * 12 + time.month0() as i32);
+                let since = month(time)? - month(origin)?;
+                let whole = since - since.rem_euclid(months);
+                match months_later(origin, whole)? {
+                    start if start > time => months_later(origin, whole - months),
+                    start => Ok(start),
+                }
+            }
+        }
+    }
+}

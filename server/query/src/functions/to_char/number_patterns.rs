@@ -1,0 +1,188 @@
+//! Patterns of numbers: `FM9,999.00`. Those that move the point or change the notation are refused by name.
+
+use datafusion::common::{Result, exec_err, not_impl_err};
+use kalam_link_core::Decimal;
+use kalam_sql::decimals::{self, Digits};
+
+use super::{eat, eat_text, in_case_of, ordinal_suffix};
+
+const REFUSED: [&str; 6] = ["EEEE", "PL", "PR", "RN", "V", "L"];
+
+pub(super) struct NumberPattern {
+    items: Vec<Item>,
+    /// `FM`: no spaces that fill up, and no zeros at the end but those of `0`.
+    is_tight: bool,
+    /// The places before the point, each `9` or `0`.
+    whole: String,
+    /// Those after it.
+    fraction: String,
+}
+
+#[derive(PartialEq, Eq)]
+enum Item {
+    Digit,
+    Point,
+    Group,
+    /// `S`: right before the first digit, or after the last.
+    SignBeside,
+    /// `MI` and `SG`, with what stands for a positive number.
+    Sign(char),
+    Ordinal(&'static str),
+    Text(String),
+}
+
+impl NumberPattern {
+    pub fn parse(mut rest: &str) -> Result<Self> {
+        let mut pattern = Self {
+            items: Vec::new(),
+            is_tight: false,
+            whole: String::new(),
+            fraction: String::new(),
+        };
+        let mut has_point = false;
+        while !rest.is_empty() {
+            let is_small = rest.starts_with(char::is_lowercase);
+            let words = ["9", "0", ".", "D", ",", "G", "FM", "MI", "SG", "S", "TH"];
+            let item = match words
+                .into_iter()
+                .chain(REFUSED)
+                .find(|word| eat(&mut rest, word))
+            {
+                Some(place @ ("9" | "0")) => {
+                    let places = if has_point {
+                        &mut pattern.fraction
+                    } else {
+                        &mut pattern.whole
+                    };
+                    places.push_str(place);
+                    Item::Digit
+                }
+                Some("." | "D") if has_point => {
+                    return exec_err!("the pattern of to_char has two points");
+                }
+                Some("." | "D") => {
+                    has_point = true;
+                    Item::Point
+                }
+                Some("FM") => {
+                    pattern.is_tight = true;
+                    continue;
+                }
+                Some("," | "G") => Item::Group,
+                Some("MI") => Item::Sign(' '),
+                Some("SG") => Item::Sign('+'),
+                Some("S") => Item::SignBeside,
+                Some("TH") => Item::Ordinal(if is_small { "th" } else { "TH" }),
+                Some(refused) => return not_impl_err!("the pattern {refused} of to_char"),
+                None => Item::Text(eat_text(&mut rest)),
+            };
+            pattern.items.push(item);
+        }
+        if !pattern.items.contains(&Item::Digit) {
+            return exec_err!(
+                "to_char of a number needs a pattern with 9 or 0; for a time, cast the number to TIMESTAMP"
+            );
+        }
+        Ok(pattern)
+    }
+
+    /// `number` is the text of one.
+    pub fn write(&self, number: &str) -> String {
+        let (whole, fraction) = self.digits(number.trim_start_matches('-'));
+        let is_negative = number.starts_with('-')
+            && whole
+                .chars()
+                .chain(fraction.chars())
+                .any(|digit| digit != '0');
+        let filling = (!self.is_tight).then_some(' ');
+        let sign = |positive| match positive {
+            _ if is_negative => Some('-'),
+            ' ' => filling,
+            plus => Some(plus),
+        };
+        let has_sign = self
+            .items
+            .iter()
+            .any(|item| matches!(item, Item::Sign(_) | Item::SignBeside));
+        let mut before_digits = sign(' ').filter(|_| !has_sign);
+        let places = " ".repeat(self.whole.len() - whole.len()) + &whole + &fraction;
+        let mut places = places.chars();
+        let (mut text, mut has_begun) = (String::new(), false);
+        for item in &self.items {
+            match item {
+                Item::Digit | Item::Point => match if *item == Item::Point {
+                    Some('.')
+                } else {
+                    places.next()
+                } {
+                    Some(' ') => text.extend(filling),
+                    shown => {
+                        text.extend(before_digits.take().into_iter().chain(shown));
+                        has_begun = true;
+                    }
+                },
+                Item::Group if has_begun => text.push(','),
+                Item::Group => text.extend(filling),
+                Item::SignBeside if has_begun => text.extend(sign('+')),
+                Item::SignBeside => before_digits = sign('+'),
+                Item::Sign(positive) => text.extend(sign(*positive)),
+                Item::Ordinal(_)
+                    if is_negative || !self.fraction.is_empty() || whole.starts_with('#') => {}
+                Item::Ordinal(written) => {
+                    text.push_str(&in_case_of(written, ordinal_suffix(&whole)))
+                }
+                Item::Text(itself) => text.push_str(itself),
+            }
+        }
+        text
+    }
+
+    /// The digits that are shown before and after the point; `#` in each place if the number does not fit.
+    fn digits(&self, number: &str) -> (String, String) {
+        let text = self.rounded(number).map(|number| number.to_string());
+        let parts = text
+            .as_deref()
+            .map(|text| text.split_once('.').unwrap_or((text, "")));
+        let parts = parts.map(|(whole, fraction)| {
+            (
+                whole.trim_start_matches('0'),
+                fraction.trim_end_matches('0'),
+            )
+        });
+        let Some((whole, fraction)) = parts.filter(|(whole, _)| whole.len() <= self.whole.len())
+        else {
+            return (
+                "#".repeat(self.whole.len()),
+                "#".repeat(self.fraction.len()),
+            );
+        };
+        let zeros = |places: usize, digits: &str| "0".repeat(places.saturating_sub(digits.len()));
+        let kept = if self.is_tight {
+            self.fraction.trim_end_matches('9')
+        } else {
+            &self.fraction
+        };
+        let fraction = fraction.to_owned() + &zeros(kept.len(), fraction);
+        let forced = self.whole.trim_start_matches('9').len();
+        let at_least_one = usize::from(fraction.is_empty()).min(self.whole.len());
+        (zeros(forced.max(at_least_one), whole) + whole, fraction)
+    }
+
+    fn rounded(&self, number: &str) -> Option<Decimal> {
+        let precision = Decimal::PRECISION_MAX;
+        let scale = self.fraction.len().min(precision.into()) as u8;
+        match number.parse::<Decimal>() {
+            Ok(exact) => decimals::round(
+                exact,
+                Digits {
+                    precision,
+                    scale: scale.min(exact.scale()),
+                },
+            )
+            .ok(),
+            Err(_) => {
+                decimals::from_float(number.parse::<f64>().ok()?, Digits { precision, scale }).ok()
+            }
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Arithmetic of decimals: the digits that a result has, and its value. Queries with and without the planner use it.
+//!
+//! A result is exact while its type has fewer than 38 digits. Beyond that, digits after the point give way to those before
+//! it, as in SQL Server, but 18 of them stay. Halves are rounded away from zero; a value that does not fit is an error.
+
+use std::fmt::{Display, LowerExp};
+use std::sync::LazyLock;
+
+use ethnum::I256;
+use kalam_link_core::{DataType, Decimal};
+
+use crate::error::Error;
+pub use crate::expr::Arithmetic;
+
+const PRECISION_MAX: u8 = Decimal::PRECISION_MAX;
+
+/// Digits after the point of a result that is rounded. With the fewest, every BIGINT fits before it.
+const ROUNDED_SCALE_MIN: u8 = 18;
+const ROUNDED_SCALE_MAX: u8 = 20;
+
+/// A dividend with this many digits before the point, as of DECIMAL(38,0), leaves room for fewer after it.
+const HUGE_WHOLE_DIGITS: u8 = 38;
+const HUGE_QUOTIENT_SCALE: u8 = 10;
+
+/// The type of a decimal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Digits {
+    pub precision: u8,
+    pub scale: u8,
+}
+
+impl Digits {
+    /// The smallest type that holds the number as it is written.
+    #[must_use]
+    pub fn of(number: Decimal) -> Self {
+        let log = number.unscaled().unsigned_abs().checked_ilog10();
+        let digits = log.map_or(1, |log| log as u8 + 1);
+        let scale = number.scale();
+        Self {
+            precision: digits.max(scale),
+            scale,
+        }
+    }
+
+    /// The type that holds each value of an integer or decimal type.
+    #[must_use]
+    pub const fn of_type(data_type: DataType) -> Option<Self> {
+        let (precision, scale) = match data_type {
+            DataType::SmallInt => (5, 0),
+            DataType::Int => (10, 0),
+            DataType::BigInt => (20, 0),
+            DataType::Decimal { precision, scale } => (precision, scale),
+            _ => return None,
+        };
+        Some(Self { precision, scale })
+    }
+
+    #[must_use]
+    pub const fn data_type(self) -> DataType {
+        DataType::Decimal {
+            precision: self.precision,
+            scale: self.scale,
+        }
+    }
+
+    /// Digits before the point.
+    #[must_use]
+    pub const fn whole(self) -> u8 {
+        self.precision.saturating_sub(self.scale)
+    }
+
+    /// The type of a value that is of either type.
+    #[must_use]
+    pub fn common(self, other: Self) -> Self {
+        self.fitted(
+            other,
+            self.whole().max(other.whole()),
+            self.scale.max(other.scale),
+        )
+    }
+
+    /// The type of `self operator other`.
+    #[must_use]
+    pub fn result(self, operator: Arithmetic, other: Self) -> Self {
+        let (left, right) = (self.whole(), other.whole());
+        let finer = self.scale.max(other.scale);
+        let (whole, scale) = match operator {
+            Arithmetic::Add | Arithmetic::Subtract => (left.max(right) + 1, finer),
+            Arithmetic::Multiply => (left + right + 1, self.scale + other.scale),
+            Arithmetic::Remainder => (left.min(right), finer),
+            Arithmetic::Divide if left == HUGE_WHOLE_DIGITS => (left, HUGE_QUOTIENT_SCALE),
+            Arithmetic::Divide => {
+                let whole = left + other.scale;
+                (whole, rounded_scale(whole).max(self.scale))
+            }
+        };
+        self.fitted(other, whole, scale)
+    }
+
+    /// The type nearest to one with these digits, for a result of `self` and `other`.
+    fn fitted(self, other: Self, whole: u8, scale: u8) -> Self {
+        if whole + scale < PRECISION_MAX {
+            return Self {
+                precision: (whole + scale).max(1),
+                scale,
+            };
+        }
+        // Who declares DECIMAL(38,30) has chosen the digits after the point.
+        let chosen = [self, other]
+            .into_iter()
+            .filter(|own| own.precision == PRECISION_MAX);
+        let kept = chosen.fold(rounded_scale(whole), |kept, own| kept.max(own.scale));
+        let scale = if scale > ROUNDED_SCALE_MAX {
+            scale.min(kept)
+        } else {
+            scale
+        };
+        Self {
+            precision: PRECISION_MAX,
+            scale,
+        }
+    }
+}
+
+fn rounded_scale(whole: u8) -> u8 {
+    PRECISION_MAX
+        .saturating_sub(whole)
+        .clamp(ROUNDED_SCALE_MIN, ROUNDED_SCALE_MAX)
+}
+
+/// `left operator right` with `scale` digits after the point.
+pub fn compute(
+    operator: Arithmetic,
+    left: Decimal,
+    right: Decimal,
+    scale: u8,
+) -> Result<Decimal, Error> {
+    if right.unscaled() == 0 && matches!(operator, Arithmetic::Divide | Arithmetic::Remainder) {
+        return Err(Error::DivisionByZero);
+    }
+    // Products of two numbers of 38 digits, and sums of two such products, fit into 256 bits.
+    let (a, b) = (I256::new(left.unscaled()), I256::new(right.unscaled()));
+    let finer = left.scale().max(right.scale());
+    let aligned =
+        |number: Decimal| I256::new(number.unscaled()) * power_of_ten(finer - number.scale());
+    let (exact, exact_scale) = match operator {
+        Arithmetic::Add => (aligned(left) + aligned(right), finer),
+        Arithmetic::Subtract => (aligned(left) - aligned(right), finer),
+        Arithmetic::Remainder => (aligned(left) % aligned(right), finer),
+        Arithmetic::Multiply => (a * b, left.scale() + right.scale()),
+        Arithmetic::Divide => {
+            return narrowed(quotient(a, b, left.scale(), scale + right.scale()), scale);
+        }
+    };
+    if exact_scale == scale {
+        return narrowed(Some(exact), scale);
+    }
+    narrowed(quotient(exact, I256::ONE, exact_scale, scale), scale)
+}
+
+/// `dividend / divisor`, brought from one scale to another and rounded.
+fn quotient(dividend: I256, divisor: I256, from: u8, to: u8) -> Option<I256> {
+    let (dividend, divisor) = match to.checked_sub(from) {
+        Some(more) => (with_zeros(dividend, more)?, divisor),
+        None => (dividend, with_zeros(divisor, from - to)?),
+    };
+    let whole = dividend / divisor;
+    let rest = (dividend - whole * divisor).abs();
+    let is_half = rest >= divisor.abs() - rest;
+    Some(if is_half {
+        whole + dividend.signum() * divisor.signum()
+    } else {
+        whole
+    })
+}
+
+fn with_zeros(number: I256, zeros: u8) -> Option<I256> {
+    // A checked product of 256 bits costs a division.
+    if zeros <= PRECISION_MAX && i128::try_from(number).is_ok() {
+        return Some(number * power_of_ten(zeros));
+    }
+    number.checked_mul(power_of_ten(zeros))
+}
+
+fn power_of_ten(exponent: u8) -> I256 {
+    static POWERS: LazyLock<[I256; 2 * PRECISION_MAX as usize + 1]> =
+        LazyLock::new(|| std::array::from_fn(|exponent| I256::new(10).pow(exponent as u32)));
+    POWERS[usize::from(exponent)]
+}
+
+fn narrowed(unscaled: Option<I256>, scale: u8) -> Result<Decimal, Error> {
+    let unscaled = unscaled.and_then(|wide| i128::try_from(wide).ok());
+    unscaled
+        .and_then(|unscaled| Decimal::new(unscaled, scale))
+        .ok_or(Error::Overflow)
+}
+
+/// The nearest number of another type.
+pub fn round(number: Decimal, target: Digits) -> Result<Decimal, Error> {
+    let unscaled = quotient(
+        number.unscaled().into(),
+        I256::ONE,
+        number.scale(),
+        target.scale,
+    );
+    let fitting = unscaled.filter(|unscaled| unscaled.abs() < power_of_ten(target.precision));
+    narrowed(fitting, target.scale).map_err(|_| Error::OutOfRange {
+        data_type: target.data_type(),
+    })
+}
+
+/// A float by the digits that it shows: 0.285 is rounded to 0.29, although the DOUBLE is a little less.
+pub fn from_float(number: impl LowerExp + Display, target: Digits) -> Result<Decimal, Error> {
+    // The digits of a tiny number end beyond the last place of any decimal.
+    let shown = format!("{number:e}")
+        .parse()
+        .or_else(|_| format!("{number:.38}").parse());
+    round(
+        shown.map_err(|_| Error::OutOfRange {
+            data_type: target.data_type(),
+        })?,
+        target,
+    )
+}
+
+/// The nearest DOUBLE.
+#[must_use]
+pub fn to_double(number: Decimal) -> f64 {
+    // Up to here both operands of the division are exact, so that it rounds once.
+    const UNSCALED_MAX: u128 = 1 << 53;
+    const SCALE_MAX: u8 = 18;
+    if number.unscaled().unsigned_abs() <= UNSCALED_MAX && number.scale() <= SCALE_MAX {
+        return number.unscaled() as i64 as f64 / 10_i64.pow(number.scale().into()) as f64;
+    }
+    number
+        .to_string()
+        .parse()
+        .expect("the text of a decimal is a number")
+}
+
+/// Whether the nearest DOUBLE shows the same number.
+#[must_use]
+pub fn fits_double(number: Decimal) -> bool {
+    const ALWAYS_BELOW: u128 = 10_u128.pow(f64::DIGITS);
+    number.unscaled().unsigned_abs() < ALWAYS_BELOW
+        || format!("{:e}", to_double(number)).parse() == Ok(number)
+}
+
+/// A number of SQL text as a decimal. `None` if it is a DOUBLE: it has more than 38 digits, or an exponent and no more
+/// digits than a DOUBLE shows.
+#[must_use]
+pub fn literal(written: &str) -> Option<Decimal> {
+    let number = written.parse().ok()?;
+    (!written.contains(['e', 'E']) || !fits_double(number)).then_some(number)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! Numbers for times that only make sense in another unit: `Date.now()` read as microseconds is a day in January 1970.
+//!
+//! Each range is where present-day times in the other unit lie. Who means the rare time that the number stands for in
+//! KalamDB's own unit sends ISO 8601 text.
+
+use std::ops::Range;
+
+use kalam_link_core::DataType;
+use serde_json::Value as Json;
+
+use crate::error::Error;
+
+/// The years 1980 to 2099 in seconds since 1970.
+const SECONDS: Range<f64> = 315_532_800.0..4_102_444_800.0;
+
+/// The years 2000 to 2040 as spreadsheets count days. As days since 1970 they are 2070 to 2110.
+const SPREADSHEET_DAYS: Range<f64> = 36_526.0..51_502.0;
+
+/// Days that applications store for "never": 2099-12-31, 2100-01-01, and the greatest DATE.
+const NEVER: [f64; 3] = [47_481.0, 47_482.0, i32::MAX as f64];
+
+/// 1900 to 2099 as YYYYMMDD.
+const DATE_DIGITS: Range<f64> = 19_000_101.0..21_000_000.0;
+
+/// 1:00 as HMM to 23:59:59 as HHMMSS.
+const CLOCK_DIGITS: Range<f64> = 100.0..235_960.0;
+
+const MICROSECONDS: &str = "microseconds since 1970";
+
+/// Refuses a number for a time if it seems to count something else than cells of `data_type` do.
+pub(super) fn check(json: &Json, data_type: DataType) -> Result<(), Error> {
+    let Some(number) = json.as_f64() else {
+        return Ok(());
+    };
+    let (unit, likely) = match data_type {
+        DataType::Timestamp | DataType::DateTime => (MICROSECONDS, likely_unit(number)),
+        DataType::Date if !NEVER.contains(&number) => {
+            let digits = DATE_DIGITS
+                .contains(&number)
+                .then_some("a date as YYYYMMDD");
+            ("days since 1970", digits.or_else(|| likely_unit(number)))
+        }
+        DataType::Time => (
+            "microseconds since midnight",
+            CLOCK_DIGITS
+                .contains(&number)
+                .then_some("hours and minutes (HHMM), or seconds"),
+        ),
+        _ => return Ok(()),
+    };
+    match likely {
+        Some(likely) if likely != unit => Err(Error::TimeUnit {
+            shown: json.to_string(),
+            likely,
+            data_type,
+            unit,
+        }),
+        _ => Ok(()),
+    }
+}
+
+fn likely_unit(number: f64) -> Option<&'static str> {
+    if SPREADSHEET_DAYS.contains(&number) {
+        return Some("Excel's days since 1900");
+    }
+    let units = [
+        (1.0, "seconds since 1970"),
+        (1e3, "milliseconds since 1970"),
+        (1e6, MICROSECONDS),
+        (1e9, "nanoseconds since 1970"),
+    ];
+    units
+        .into_iter()
+        .find_map(|(in_a_second, unit)| SECONDS.contains(&(number / in_a_second)).then_some(unit))
+}
