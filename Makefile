@@ -70,14 +70,11 @@ check-js: setup-rust setup-js
 	npm run --silent --workspace kalam-link check
 
 # Binaries that leave this machine have RocksDB inside, and no path to the one of `setup`: RUSTFLAGS, even empty, replaces it.
-OWN_ROCKSDB := ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS"
-
 release: setup-rust
-	$(OWN_ROCKSDB) cargo build --release --locked --package kalam-server --package kalam-cli
+	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli
 	@echo "built $(CARGO_TARGET_DIR)/release/kalamdb-server and $(CARGO_TARGET_DIR)/release/kalam"
 
 # What is given to others: optimised as a whole, without symbols.
 dist: setup-rust
-	$(OWN_ROCKSDB) cargo build --profile dist --locked --package kalam-server
-	$(OWN_ROCKSDB) cargo build --profile dist-shell --locked --package kalam-cli
-	@echo "built $(CARGO_TARGET_DIR)/dist/kalamdb-server and $(CARGO_TARGET_DIR)/dist-shell/kalam"
+	packaging/build.sh dist/programs
+	@echo "built dist/programs/kalamdb-server and dist/programs/kalam"

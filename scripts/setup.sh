@@ -4,6 +4,7 @@
 #   scripts/setup.sh        everything
 #   scripts/setup.sh rust   what the server and its tests need
 #   scripts/setup.sh js     what the npm packages need
+#   scripts/setup.sh wasm   only what compiles the core of kalam-link; installs no package of the system
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -176,13 +177,24 @@ install_npm_packages() {
     cp package-lock.json node_modules/.kalamdb-lock
 }
 
+need_toolchain() {
+    has rustup || fail "please install rustup (https://rustup.rs), then try again"
+    local channel
+    channel=$(toolchain_setting channel)
+    has_toolchain "$channel" || install_toolchain "$channel"
+}
+
+if [ "$part" = wasm ]; then
+    need_toolchain
+    has_bindgen || install_bindgen
+    exit
+fi
+
 mapfile -t packages < <(missing_packages)
 [ "${#packages[@]}" -eq 0 ] || install_packages "${packages[@]}"
 
 if wants rust; then
-    has rustup || fail "please install rustup (https://rustup.rs), then try again"
-    channel=$(toolchain_setting channel)
-    has_toolchain "$channel" || install_toolchain "$channel"
+    need_toolchain
     choose_rocksdb
 fi
 

@@ -174,6 +174,7 @@ pub enum Color {
 pub enum Command {
     Import(Box<crate::transfer::import::Args>),
     Export(crate::transfer::export::Args),
+    #[cfg(target_os = "linux")]
     Bench(Box<crate::bench::Args>),
     Doctor(crate::doctor::Args),
     Gen(crate::generate::Args),
@@ -262,7 +263,9 @@ impl Command {
             Self::Import(_) | Self::Export(_) | Self::Doctor(_) | Self::Gen(_) | Self::Login(_) => {
                 true
             }
-            Self::Bench(_) | Self::Logout(_) | Self::Completions { .. } | Self::Man { .. } => false,
+            #[cfg(target_os = "linux")]
+            Self::Bench(_) => false,
+            Self::Logout(_) | Self::Completions { .. } | Self::Man { .. } => false,
         }
     }
 }

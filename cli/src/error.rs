@@ -19,6 +19,7 @@ pub enum Error {
     Transfer(#[from] crate::transfer::Error),
     #[error(transparent)]
     Generate(#[from] crate::generate::Error),
+    #[cfg(target_os = "linux")]
     #[error("{}", with_causes(&**.0))]
     Bench(crate::bench::Failure),
     #[error("cannot read {}: {source}", path.display())]
@@ -72,6 +73,7 @@ pub enum Error {
 }
 
 /// An error with its causes, of which some libraries say nothing in their own text.
+#[cfg(target_os = "linux")]
 fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

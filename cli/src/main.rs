@@ -1,6 +1,8 @@
 //! `kalam`: the shell of KalamDB. Errors and broken pipes are handled here alone.
 
 mod args;
+// Measures through epoll and /proc.
+#[cfg(target_os = "linux")]
 mod bench;
 mod breakdown;
 mod doctor;
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
     let color = args.script.color;
     // One thread for the socket and timers: the prompt blocks the main one.
     let threads = match &args.subcommand {
+        #[cfg(target_os = "linux")]
         Some(Command::Bench(_)) => bench::WORKERS,
         _ => 1,
     };
@@ -62,6 +65,7 @@ async fn dispatch(args: Args, sources: Vec<args::Source>) -> Result<ExitCode, Er
         None => run::run(args, sources).await,
         Some(Command::Import(import)) => transfer::import::run(import, &args.connection).await,
         Some(Command::Export(export)) => transfer::export::run(export, &args.connection).await,
+        #[cfg(target_os = "linux")]
         Some(Command::Bench(bench)) => bench::run(*bench).await,
         Some(Command::Doctor(doctor)) => doctor::run(doctor, &args.connection).await,
         Some(Command::Gen(generate)) => generate::run(generate, &args.connection).await,

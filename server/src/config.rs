@@ -15,6 +15,7 @@ pub use reference::reference;
 pub use setting::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
 
 use setting::Setting;
+pub(crate) use setting::without_port;
 
 /// Declares `Config` and its sections together with what describes them.
 macro_rules! settings {
@@ -197,8 +198,8 @@ settings! {
     }
     /// Browsers.
     security: SecurityConfig {
-        /// Origins of pages that may send requests, such as `https://app.example.com`. While the server listens on a
-        /// loopback address, pages of every loopback host may too.
+        /// Origins of pages that may send requests, such as `https://app.example.com`, or `http://localhost:*` for
+        /// every port. While the server listens on a loopback address, pages of every loopback host may too.
         allowed_origins: Origins = Origins::default(),
     }
     /// Live queries and statements over `/v1/ws`.

@@ -42,10 +42,16 @@ fn raise(needed: u64) -> Option<u64> {
     if before >= needed {
         return Some(before);
     }
+    // macOS has a bound below the hard limit that it reports.
     limit.rlim_cur = limit.rlim_max.min(needed);
-    // SAFETY: the call reads the value, and changes nothing but a limit of this process.
-    let raised = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } == 0;
-    Some(if raised { limit.rlim_cur } else { before })
+    while limit.rlim_cur > before {
+        // SAFETY: the call reads the value, and changes nothing but a limit of this process.
+        if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } == 0 {
+            return Some(limit.rlim_cur);
+        }
+        limit.rlim_cur /= 2;
+    }
+    Some(before)
 }
 
 #[cfg(not(unix))]

@@ -1,6 +1,6 @@
 //! Servers that run on this machine for the same person: each keeps a file in the user's configuration folder.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::Deserialize;
 
@@ -39,7 +39,13 @@ impl LocalServer {
     }
 
     fn runs(&self) -> bool {
-        Path::new("/proc").join(self.pid.to_string()).exists()
+        // Other numbers stand for groups of processes.
+        let Ok(pid @ 1..) = libc::pid_t::try_from(self.pid) else {
+            return false;
+        };
+        // SAFETY: signal 0 is never sent; the call only looks for the process.
+        let found = unsafe { libc::kill(pid, 0) } == 0;
+        found || std::io::Error::last_os_error().raw_os_error() == Some(libc::EPERM)
     }
 }
 
@@ -77,5 +83,30 @@ pub fn only(servers: &[LocalServer]) -> Result<Option<&LocalServer>, Error> {
         several => Err(Error::SeveralServers {
             urls: several.iter().map(|server| server.url.clone()).collect(),
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn runs(pid: u32) -> bool {
+        let server = LocalServer {
+            url: String::new(),
+            port: DEFAULT_PORT,
+            data_dir: PathBuf::new(),
+            pid,
+        };
+        server.runs()
+    }
+
+    #[test]
+    fn a_server_runs_as_long_as_its_process() {
+        assert!(runs(std::process::id()));
+        let mut ended = std::process::Command::new("true").spawn().unwrap();
+        ended.wait().unwrap();
+        for pid in [ended.id(), 0, u32::MAX] {
+            assert!(!runs(pid), "{pid}");
+        }
     }
 }

@@ -5,6 +5,7 @@ mod bench;
 mod doctor;
 mod files;
 mod generate;
+mod install;
 mod node;
 mod parquet;
 mod prompt;

@@ -160,7 +160,7 @@ fn script(text: &str, url: &str) -> String {
                 block = None;
                 script += if language == "sql" { "\"\n" } else { "" };
             }
-            (Some("bash"), None) if line.starts_with("make ") => {}
+            (Some("bash"), None) if line.starts_with("make ") || line.contains("docker ") => {}
             (Some("bash" | "sql"), None) => script += &format!("{line}\n"),
             _ => {}
         }

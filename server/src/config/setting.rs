@@ -236,6 +236,9 @@ word_setting! {
 #[serde(try_from = "Vec<String>")]
 pub struct Origins(Vec<String>);
 
+/// How an origin ends that is allowed with every port.
+const ANY_PORT: &str = ":*";
+
 impl Origins {
     pub fn new(origins: Vec<String>) -> Result<Self, String> {
         for origin in &origins {
@@ -243,6 +246,7 @@ impl Origins {
                 .strip_prefix("https://")
                 .or_else(|| origin.strip_prefix("http://"));
             let sound = host.is_some_and(|host| {
+                let host = host.strip_suffix(ANY_PORT).unwrap_or(host);
                 !host.is_empty()
                     && host
                         .chars()
@@ -266,7 +270,18 @@ impl Origins {
     pub fn contains(&self, origin: &str) -> bool {
         self.0
             .iter()
-            .any(|allowed| allowed.eq_ignore_ascii_case(origin))
+            .any(|allowed| match allowed.strip_suffix(ANY_PORT) {
+                Some(allowed) => allowed.eq_ignore_ascii_case(without_port(origin)),
+                None => allowed.eq_ignore_ascii_case(origin),
+            })
+    }
+}
+
+/// An origin or a host, less the port that it may end with.
+pub(crate) fn without_port(address: &str) -> &str {
+    match address.rsplit_once(':') {
+        Some((rest, port)) if port.parse::<u16>().is_ok() => rest,
+        _ => address,
     }
 }
 

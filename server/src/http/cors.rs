@@ -11,7 +11,7 @@ use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use super::edge::REQUEST_ID;
 use super::{Failure, Reach};
-use crate::config::Origins;
+use crate::config::{Origins, without_port};
 
 const PREFLIGHT_SECONDS: u64 = 600;
 
@@ -71,10 +71,7 @@ fn is_loopback_page(origin: &str) -> bool {
     else {
         return false;
     };
-    let host = match authority.rsplit_once(':') {
-        Some((host, port)) if port.parse::<u16>().is_ok() => host,
-        _ => authority,
-    };
+    let host = without_port(authority);
     if let Some(address) = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'))
@@ -91,6 +88,25 @@ fn is_loopback_page(origin: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_star_stands_for_the_port_alone() {
+        let origins = Origins::new(vec!["http://localhost:*".to_owned()]).unwrap();
+        for page in ["http://localhost:5173", "http://localhost"] {
+            assert!(origins.contains(page), "{page}");
+        }
+        for page in [
+            "https://localhost:5173",
+            "http://localhost.example:80",
+            "http://localhost:80.example",
+            "http://localhost:*",
+        ] {
+            assert!(!origins.contains(page), "{page}");
+        }
+        for pattern in ["http://*:*", "http://:*", "http://*.example"] {
+            assert!(Origins::new(vec![pattern.to_owned()]).is_err(), "{pattern}");
+        }
+    }
 
     #[test]
     fn only_named_origins_and_loopback_pages_are_allowed() {

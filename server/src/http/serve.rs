@@ -26,6 +26,7 @@ use crate::ws::Opening;
 
 /// How long a peer may leave sent bytes unacknowledged or keep its window closed: a client that stops reading would
 /// otherwise hold its result for ever.
+#[cfg(target_os = "linux")]
 const UNREAD_MS_MAX: libc::c_uint = 60_000;
 
 /// What connections that came while the server was stopping get to read their 503.

@@ -10,6 +10,7 @@ use kalam_model::ErrorCode;
 
 mod docs;
 mod imports;
+mod release;
 mod sources;
 
 const SOURCE_LINES_MAX: usize = 800;

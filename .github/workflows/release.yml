@@ -1,0 +1,173 @@
+# A tag vX.Y.Z publishes everything, once all of it is built and tested. Started by hand, it publishes nothing.
+# docs/releasing.md has the steps and the secrets.
+name: release
+on:
+  push:
+    tags: ["v[0-9]+.[0-9]+.[0-9]+*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+env:
+  CARGO_TARGET_DIR: ${{ github.workspace }}/target
+  # A version with a hyphen, such as 1.0.0-rc.1, is never the latest one.
+  CHANNEL: ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}
+
+jobs:
+  version:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - if: github.event_name == 'push'
+        run: packaging/release-notes.sh "$GITHUB_REF_NAME"
+
+  tests:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+
+  linux:
+    needs: version
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, processor: x86_64 }
+          - { runner: ubuntu-24.04-arm, processor: arm64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 240
+    env:
+      PROCESSOR: ${{ matrix.processor }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
+      - name: Build in Debian 12
+        run: |
+          docker build --target programs --output dist/programs .
+          docker build --provenance=false --tag "kalamdb:$PROCESSOR" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --label "org.opencontainers.image.revision=$GITHUB_SHA" .
+      - name: Pack
+        run: |
+          packaging/archive.sh dist/programs "linux-$PROCESSOR" dist/files
+          packaging/deb.sh dist/programs dist/files
+          docker save --output "dist/image-$PROCESSOR.tar" "kalamdb:$PROCESSOR"
+      - name: Test what is packed
+        run: |
+          packaging/test-packed.sh archive dist/files
+          packaging/test-packed.sh image "kalamdb:$PROCESSOR"
+          sudo packaging/test-packed.sh deb dist/files/*.deb
+          docker compose -f - config --quiet <docker/run/single/docker-compose.yml
+      - uses: actions/upload-artifact@v4
+        with: { name: "files-linux-${{ matrix.processor }}", path: dist/files }
+      - uses: actions/upload-artifact@v4
+        with: { name: "image-${{ matrix.processor }}", path: dist/image-*.tar }
+
+  macos:
+    needs: version
+    strategy:
+      matrix:
+        include:
+          - { runner: macos-15-intel, processor: x86_64 }
+          - { runner: macos-15, processor: arm64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install
+      - run: packaging/build.sh dist/programs
+      - run: packaging/archive.sh dist/programs macos-${{ matrix.processor }} dist/files
+      - run: packaging/test-packed.sh archive dist/files
+      - uses: actions/upload-artifact@v4
+        with: { name: "files-macos-${{ matrix.processor }}", path: dist/files }
+
+  clients:
+    needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
+      - run: make check-js
+      - run: mkdir -p dist/files && npm pack --workspace link-ts --pack-destination dist/files
+      - run: cargo publish --workspace --locked --allow-dirty --dry-run
+      - uses: anchore/sbom-action@v0
+        with:
+          file: Cargo.lock
+          format: cyclonedx-json
+          output-file: dist/files/kalamdb.cdx.json
+          upload-artifact: false
+          upload-release-assets: false
+      - uses: actions/upload-artifact@v4
+        with: { name: files-clients, path: dist/files }
+
+  # One job for each place, so that one that failed can be run again by itself.
+  publish-image:
+    if: github.event_name == 'push'
+    needs: [tests, linux, macos, clients]
+    runs-on: ubuntu-24.04
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with: { pattern: image-*, merge-multiple: true }
+      - env:
+          TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
+          tagged=$image:${GITHUB_REF_NAME#v}
+          for processor in x86_64 arm64; do
+            docker load --input "image-$processor.tar"
+            docker tag "kalamdb:$processor" "$tagged-$processor"
+            docker push "$tagged-$processor"
+          done
+          docker buildx imagetools create --tag "$tagged" --tag "$image:$CHANNEL" "$tagged-x86_64" "$tagged-arm64"
+
+  publish-files:
+    needs: publish-image
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
+      - uses: actions/download-artifact@v4
+        with: { pattern: files-*, merge-multiple: true, path: dist/files }
+      - env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          cp install.sh docker/run/single/docker-compose.yml dist/files
+          (cd dist/files && sha256sum -- *) >dist/SHA256SUMS
+          packaging/release-notes.sh "$GITHUB_REF_NAME" >dist/notes.md
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file dist/notes.md \
+            --prerelease=${{ env.CHANNEL == 'next' }} dist/SHA256SUMS dist/files/*
+
+  publish-npm:
+    needs: publish-files
+    runs-on: ubuntu-24.04
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with: { name: files-clients }
+      - env:
+          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
+        run: |
+          registry=$(npm config get registry)
+          npm config set "${registry#https:}:_authToken" "$NPM_TOKEN"
+          npm publish ./*.tgz --access public --provenance --tag "$CHANNEL"
+
+  publish-crates:
+    needs: publish-files
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - run: packaging/set-repository.sh "$GITHUB_REPOSITORY"
+      - run: rustup toolchain install
+      - env:
+          CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
+        run: cargo publish --workspace --locked --allow-dirty --no-verify

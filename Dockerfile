@@ -1,0 +1,36 @@
+# The image of KalamDB: docs/getting-started/install.md says how to run it.
+
+FROM docker.io/library/rust:1.95.0-slim-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends g++ libclang-dev
+WORKDIR /source
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    --mount=type=cache,target=/target \
+    CARGO_TARGET_DIR=/target packaging/build.sh /programs
+
+# For Linux without a container: docker build --target programs --output FOLDER .
+FROM scratch AS programs
+COPY --from=build /programs /
+
+FROM docker.io/library/debian:bookworm-slim AS system
+COPY docker/root-file-system.sh /
+RUN /root-file-system.sh /system
+
+FROM scratch AS kalamdb
+COPY --from=system /system /
+COPY --from=programs /kalamdb-server /kalam /usr/bin/
+COPY --from=programs /LICENSE /THIRD-PARTY-LICENSES.gz /usr/share/doc/kalamdb/
+LABEL org.opencontainers.image.title="KalamDB" org.opencontainers.image.licenses="Apache-2.0"
+# The home is where the shell finds the server. Requests end well within the 10 s that `docker stop` waits.
+ENV PATH=/usr/bin:/bin \
+    HOME=/data \
+    KALAMDB_DATA_DIR=/data \
+    KALAMDB_SERVER_HOST=0.0.0.0 \
+    KALAMDB_SERVER_DRAIN_TIMEOUT_MS=5000
+USER 10001:10001
+WORKDIR /data
+VOLUME /data
+EXPOSE 8080
+HEALTHCHECK --interval=5s --timeout=3s --start-period=60s \
+    CMD ["sh", "-c", "wget -q -Y off -O /dev/null http://127.0.0.1:${KALAMDB_SERVER_PORT:-8080}/readyz"]
+ENTRYPOINT ["kalamdb-server"]

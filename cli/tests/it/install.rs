@@ -1,0 +1,168 @@
+//! `install.sh` against a folder that is served as the release page. The archives are those of `packaging/archive.sh`;
+//! the programs in them only say which release and platform they are of.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use axum::http::{StatusCode, Uri};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+const LATEST: &str = "latest/download";
+const PLATFORMS: [(&str, &str); 4] = [
+    ("Linux x86_64", "linux-x86_64"),
+    ("Linux aarch64", "linux-arm64"),
+    ("Darwin x86_64", "macos-x86_64"),
+    ("Darwin arm64", "macos-arm64"),
+];
+
+fn script(path: &str) -> Command {
+    let package = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap());
+    Command::new(package.join("..").join(path))
+}
+
+fn write_program(path: &Path, text: &str) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, format!("#!/bin/sh\n{text}\n")).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+struct ReleasePage {
+    folder: TempDir,
+    url: String,
+    _serving: Runtime,
+}
+
+impl ReleasePage {
+    fn serve() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let runtime = Runtime::new().unwrap();
+        let listener = runtime
+            .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
+            .unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let root = folder.path().to_owned();
+        let file = move |uri: Uri| async move {
+            fs::read(root.join(&uri.path()[1..])).map_err(|_| StatusCode::NOT_FOUND)
+        };
+        runtime.spawn(axum::serve(listener, axum::Router::new().fallback(file)).into_future());
+        let page = Self {
+            folder,
+            url,
+            _serving: runtime,
+        };
+        page.publish(LATEST, "echo 2.0.0");
+        page
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.folder.path().join(path)
+    }
+
+    fn publish(&self, release: &str, program: &str) {
+        let (programs, release) = (self.path("programs"), self.path(release));
+        for (_, platform) in PLATFORMS {
+            for name in [
+                "kalam",
+                "kalamdb-server",
+                "LICENSE",
+                "THIRD-PARTY-LICENSES.gz",
+            ] {
+                write_program(&programs.join(name), &format!("{program} {platform}"));
+            }
+            let mut archive = script("packaging/archive.sh");
+            assert!(
+                archive
+                    .arg(&programs)
+                    .arg(platform)
+                    .arg(&release)
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        }
+        let mut sums = Command::new("sh");
+        sums.args(["-c", "sha256sum *.tar.gz >SHA256SUMS"]);
+        assert!(sums.current_dir(release).status().unwrap().success());
+    }
+
+    /// What the script says on a machine of which `uname -s -m` says `machine`.
+    fn install(&self, machine: &str, version: &str) -> Result<String, String> {
+        let (system, processor) = machine.split_once(' ').unwrap();
+        let uname = format!("[ $1 = -s ] && echo {system} || echo {processor}");
+        write_program(&self.path("tools/uname"), &uname);
+        let path = format!(
+            "{}:{}",
+            self.path("tools").display(),
+            std::env::var("PATH").unwrap()
+        );
+        let output = script("install.sh")
+            .env_clear()
+            .env("PATH", path)
+            .env("HOME", self.path("my home"))
+            .env("KALAMDB_RELEASES_URL", &self.url)
+            .env("KALAMDB_VERSION", version)
+            .output()
+            .unwrap();
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(String::from_utf8(output.stderr).unwrap())
+        }
+    }
+
+    /// Both programs are there and say this, and nothing else is.
+    fn check_installed(&self, said: &str) {
+        let folder = self.path("my home/.local/bin");
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
+        for name in ["kalam", "kalamdb-server"] {
+            let output = Command::new(folder.join(name)).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), said);
+        }
+    }
+}
+
+#[test]
+fn each_machine_gets_its_programs_in_the_version_asked_for() {
+    let page = ReleasePage::serve();
+    for (machine, platform) in PLATFORMS {
+        let said = page.install(machine, "").unwrap();
+        assert!(said.contains("not on your PATH"), "{said}");
+        page.check_installed(&format!("2.0.0 {platform}"));
+    }
+    page.publish("download/v1.0.0", "echo 1.0.0");
+    for version in ["1.0.0", "v1.0.0"] {
+        page.install("Linux x86_64", version).unwrap();
+        page.check_installed("1.0.0 linux-x86_64");
+    }
+}
+
+#[test]
+fn a_refusal_says_why_and_leaves_what_was_installed() {
+    let page = ReleasePage::serve();
+    page.install("Linux x86_64", "").unwrap();
+    let check = |machine: &str, version: &str, reason: &str| {
+        let said = page.install(machine, version).unwrap_err();
+        assert!(said.contains(reason), "{said}");
+        page.check_installed("2.0.0 linux-x86_64");
+    };
+    check("Linux riscv64", "", "no build for the processor riscv64");
+    check("FreeBSD amd64", "", "no build for the system FreeBSD");
+    check("Linux x86_64", "9.9.9", "cannot download");
+
+    let sums = page.path(LATEST).join("SHA256SUMS");
+    let old_sums = fs::read(&sums).unwrap();
+    page.publish(LATEST, "false");
+    check("Linux x86_64", "", "does not run here");
+    page.publish(LATEST, "echo 3.0.0");
+    fs::write(&sums, old_sums).unwrap();
+    check(
+        "Linux x86_64",
+        "",
+        "the checksum of kalamdb-linux-x86_64.tar.gz is",
+    );
+    fs::write(&sums, "").unwrap();
+    check("Linux x86_64", "", "has no checksum");
+}

@@ -1,0 +1,33 @@
+# Root's password:  docker exec kalamdb cat /data/root-credential
+# A prompt:         docker exec -it kalamdb kalam
+name: kalamdb
+
+services:
+  kalamdb:
+    container_name: kalamdb
+    image: ghcr.io/kalamdb/kalamdb:${KALAMDB_VERSION:-latest}
+    pull_policy: missing
+    # For `up --build` in a clone.
+    build:
+      context: ../../..
+      target: kalamdb
+    ports:
+      - ${KALAMDB_LISTEN:-127.0.0.1:8080}:8080
+    environment:
+      # Without these two, the first start makes random ones and keeps them in the volume.
+      - KALAMDB_ROOT_PASSWORD
+      - KALAMDB_JWT_SECRET
+      - KALAMDB_SECURITY_ALLOWED_ORIGINS=${KALAMDB_SECURITY_ALLOWED_ORIGINS:-http://localhost:*,http://127.0.0.1:*}
+    volumes:
+      - data:/data
+    read_only: true
+    tmpfs:
+      - /tmp
+    cap_drop:
+      - ALL
+    security_opt:
+      - no-new-privileges:true
+    restart: unless-stopped
+
+volumes:
+  data:

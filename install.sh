@@ -1,0 +1,99 @@
+#!/bin/sh
+# Installs kalamdb-server and kalam for this user, after comparing their checksum.
+#
+#   KALAMDB_VERSION        such as 0.1.0; default: the newest
+#   KALAMDB_INSTALL_DIR    default: ~/.local/bin
+#   KALAMDB_RELEASES_URL   a mirror of the release page
+set -eu
+
+RELEASES=${KALAMDB_RELEASES_URL:-https://github.com/kalamdb/kalamdb/releases}
+PROGRAMS='kalamdb-server kalam'
+OTHER_WAYS='use the Docker image, or build from a clone'
+
+has() { command -v "$1" >/dev/null 2>&1; }
+
+fail() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+
+platform() {
+    case $(uname -s) in
+    Linux) system=linux ;;
+    Darwin) system=macos ;;
+    *) fail "there is no build for the system $(uname -s): $OTHER_WAYS" ;;
+    esac
+    case $(uname -m) in
+    x86_64 | amd64) processor=x86_64 ;;
+    aarch64 | arm64) processor=arm64 ;;
+    *) fail "there is no build for the processor $(uname -m), only for x86-64 and arm64" ;;
+    esac
+    # Under Rosetta, uname names the processor that is emulated.
+    if [ $system = macos ] && [ "$(sysctl -n hw.optional.arm64 2>/dev/null)" = 1 ]; then
+        processor=arm64
+    fi
+    echo "$system-$processor"
+}
+
+# Fetches a file of the release into the current folder.
+download() {
+    case ${KALAMDB_VERSION:-latest} in
+    latest) url=${RELEASES%/}/latest/download/$1 ;;
+    *) url=${RELEASES%/}/download/v${KALAMDB_VERSION#v}/$1 ;;
+    esac
+    if has curl; then
+        curl --fail --silent --show-error --location --retry 2 --output "$1" "$url"
+    elif has wget; then
+        wget -q -O "$1" "$url"
+    else
+        fail "curl or wget is needed"
+    fi || fail "cannot download $url"
+}
+
+check_sum() {
+    expected=$(awk -v name="$1" '{ sub(/\r$/, "") } $2 == name || $2 == "*" name { print $1 }' SHA256SUMS)
+    [ -n "$expected" ] || fail "SHA256SUMS has no checksum of $1; nothing was installed"
+    if has sha256sum; then
+        found=$(sha256sum "$1")
+    elif has shasum; then
+        found=$(shasum -a 256 "$1")
+    else
+        fail "sha256sum or shasum is needed"
+    fi
+    [ "${found%% *}" = "$expected" ] || fail "the checksum of $1 is ${found%% *}, not $expected; nothing was installed"
+}
+
+main() {
+    [ $# -eq 0 ] || fail "there are no arguments: set KALAMDB_VERSION or KALAMDB_INSTALL_DIR"
+    archive=kalamdb-$(platform).tar.gz
+    folder=${KALAMDB_INSTALL_DIR:-$HOME/.local/bin}
+    { mkdir -p "$folder" && [ -w "$folder" ]; } || fail "cannot write to $folder: set KALAMDB_INSTALL_DIR"
+    folder=$(CDPATH='' cd "$folder" && pwd)
+
+    # Inside the folder, so that a rename replaces each program at once, even one that runs.
+    unpacked=$(mktemp -d "$folder/.kalamdb.XXXXXX")
+    trap 'cd / && rm -rf "$unpacked"' EXIT
+    trap 'exit 130' HUP INT TERM
+    cd "$unpacked"
+
+    download SHA256SUMS
+    download "$archive"
+    check_sum "$archive"
+    tar -xzof "$archive"
+    for program in $PROGRAMS; do
+        version=$("./$program" --version) ||
+            fail "$program does not run here; it needs glibc 2.36 or macOS 12: $OTHER_WAYS"
+    done
+    for program in $PROGRAMS; do
+        mv -f "$program" "$folder/"
+    done
+
+    printf 'KalamDB %s is in %s. Start kalamdb-server, then kalam in another terminal.\n' "${version##* }" "$folder"
+    case :$PATH: in
+    *:"$folder":*) ;;
+    *) printf '%s\n' "That folder is not on your PATH: export PATH=\"$folder:\$PATH\"" ;;
+    esac
+}
+
+# Last, so that a download of this script that breaks off does nothing.
+main "$@"

@@ -1,0 +1,11 @@
+// Builds the package when npm takes it from a git URL, or packs a clone in which nothing was built.
+import { execFileSync } from "node:child_process";
+import { existsSync } from "node:fs";
+
+// npm also runs this while `make setup` installs the tools.
+if (process.env.npm_command !== "ci" && !existsSync("dist/wasm")) {
+  // Standard output is npm's: `npm pack` names its file there.
+  const stdio = ["ignore", process.stderr, process.stderr];
+  execFileSync("../scripts/setup.sh", ["wasm"], { stdio });
+  execFileSync(process.execPath, ["build.mjs"], { stdio });
+}

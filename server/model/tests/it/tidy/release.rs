@@ -1,0 +1,53 @@
+//! Names and versions that files repeat because they must work by themselves.
+
+use super::{check, files, read};
+
+/// The first value of a key in a TOML file.
+fn setting(path: &str, key: &str) -> String {
+    let start = format!("{key} = ");
+    let text = read(path);
+    let value = text.lines().find_map(|line| line.strip_prefix(&start));
+    value.expect("the file has the key").replace('"', "")
+}
+
+#[test]
+fn every_address_of_the_project_follows_cargo_toml() {
+    let repository = setting("Cargo.toml", "repository").replace("https://github.com/", "");
+    let places = [
+        ("github.com/", repository.clone()),
+        ("ghcr.io/", repository.to_lowercase()),
+    ];
+    let mut violations = Vec::new();
+    for file in files(&["md", "install.sh", "docker-compose.yml", "package.json"]) {
+        for (host, name) in &places {
+            if !file
+                .text
+                .split(host)
+                .skip(1)
+                .all(|rest| rest.starts_with(name))
+            {
+                violations.push(format!(
+                    "{} names another place than {host}{name}",
+                    file.path
+                ));
+            }
+        }
+    }
+    check(&violations);
+}
+
+#[test]
+fn versions_agree() {
+    let version = setting("Cargo.toml", "version");
+    let rust = setting("rust-toolchain.toml", "channel");
+    for (path, text) in [
+        (
+            "link-ts/package.json",
+            format!("\"version\": \"{version}\""),
+        ),
+        ("CHANGELOG.md", format!("\n## {version}")),
+        ("Dockerfile", format!("/rust:{rust}-")),
+    ] {
+        assert!(read(path).contains(&text), "{path} lacks {text}");
+    }
+}
