@@ -23,7 +23,7 @@ use kalam_store::Snapshot;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::Error;
-use crate::executor::Limits;
+use crate::limits::Limits;
 use crate::scan::BATCH_ROWS;
 use crate::{functions, memory, planning};
 

@@ -11,8 +11,8 @@ pub(crate) mod views;
 
 use kalam_model::{Action, TableKind};
 
+use crate::call::Call;
 use crate::error::Error;
-use crate::executor::Call;
 
 fn require(call: &Call<'_>, action: Action) -> Result<(), Error> {
     if call.caller.may(action) {

@@ -22,12 +22,12 @@ use kalam_sql::{Expr, RowValues};
 use kalam_store::{Slice, hot};
 
 use crate::cache::Prepared;
+use crate::call::Call;
 use crate::context::Moment;
 use crate::dml::plan::{Form, Plan, Source};
 use crate::dml::returning::{KnownSeq, Output};
 use crate::dml::work::{Budget, Extent, Guard, Sealed, Ticket, Work};
 use crate::error::Error;
-use crate::executor::Call;
 use crate::requests::{RequestKey, WriteAnswer};
 use crate::resolve;
 use crate::result::Answer;

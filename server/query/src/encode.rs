@@ -13,7 +13,7 @@ use kalam_link_core::{DataType, Field, Value, append_cell, cell};
 use serde_json::value::RawValue;
 
 use crate::error::Error;
-use crate::result::Room;
+use crate::limits::Room;
 
 pub(crate) use kalam_store::arrow_types::TYPE_METADATA as TYPE_KEY;
 

@@ -4,6 +4,7 @@
 //! is the only crate that knows DataFusion.
 
 mod cache;
+mod call;
 mod clauses;
 mod context;
 mod ddl;
@@ -13,6 +14,7 @@ mod error;
 mod executor;
 mod functions;
 mod ids;
+mod limits;
 mod live;
 mod memory;
 mod names;
@@ -20,11 +22,13 @@ mod params;
 mod planning;
 mod point;
 mod pushdown;
+mod read;
 mod requests;
 mod resolve;
 mod result;
 mod scan;
 mod select;
+mod server_facts;
 mod syntax;
 mod system;
 mod table;
@@ -36,12 +40,13 @@ mod value;
 mod visible;
 mod written;
 
+pub use call::{RequestMeta, WsOrigin};
 pub use encode::ndjson_rows;
 pub use error::Error;
-pub use executor::{
-    Executor, Limits, Outcome, RequestMeta, RowStream, ServerFacts, SettingRow, WsOrigin,
-};
+pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_sql::RoundedParams;
+pub use limits::Limits;
 pub use result::{EncodedColumns, EncodedRows};
+pub use server_facts::{ServerFacts, SettingRow};
 pub use unsent::Unsent;
 pub use written::{rounded_params, write_out_rounded};

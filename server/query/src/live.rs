@@ -12,8 +12,8 @@ use kalam_link_core::{DataType, SubscriptionId, Value};
 use kalam_model::Action;
 use kalam_sql::{IdSource as _, Subscription};
 
+use crate::call::Call;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::result::{self, Answer};
 use crate::{resolve, system, visible};
 

@@ -15,12 +15,12 @@ use kalam_sql::{ColumnScope, Effort, EvalContext, Expr, Limit, PointFilter, RowV
 use kalam_store::{Slice, key};
 
 use crate::cache::Prepared;
+use crate::call::Call;
 use crate::context::Moment;
 use crate::dml::plan::{Form, Plan};
 use crate::dml::returning::{KnownSeq, Output, mentions_seq};
 use crate::dml::work::{Found, read_row};
 use crate::error::Error;
-use crate::executor::Call;
 use crate::result::{self, Answer};
 use crate::visible::folded;
 

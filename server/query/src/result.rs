@@ -3,7 +3,6 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use futures::StreamExt;
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::{DataType, Field, UserId, Value};
 use serde::{Serialize, Serializer};
@@ -11,8 +10,6 @@ use serde_json::value::RawValue;
 
 use crate::encode;
 use crate::error::Error;
-use crate::executor::{Call, Limits};
-use crate::select::Selection;
 use crate::unsent::{Unsent, UnsentAnswers};
 
 /// One result.
@@ -99,54 +96,6 @@ impl Serialize for EncodedRows {
     }
 }
 
-/// What the results of a request may still hold. One that does not fit is an error and never shorter (I13).
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
-    /// Of each result.
-    rows_max: u64,
-    /// Of all results together.
-    bytes_max: u64,
-    /// Of the results that are there.
-    bytes: u64,
-}
-
-impl Room {
-    pub const fn new(limits: &Limits) -> Self {
-        Self {
-            rows_max: limits.result_rows_max,
-            bytes_max: limits.result_bytes_max,
-            bytes: 0,
-        }
-    }
-
-    /// Counts a result that is there.
-    pub fn take(&mut self, schema: &[Field], rows_bytes: usize) {
-        let fields = schema
-            .iter()
-            .map(|field| size_of::<Field>() + field.name.len());
-        self.bytes += (fields.sum::<usize>() + rows_bytes) as u64;
-    }
-
-    /// Whether another result may have as much.
-    pub fn check(&self, rows: u64, bytes: usize) -> Result<(), Error> {
-        if rows > self.rows_max {
-            return Err(Error::TooManyRows {
-                rows_max: self.rows_max,
-            });
-        }
-        self.check_bytes(bytes)
-    }
-
-    pub fn check_bytes(&self, bytes: usize) -> Result<(), Error> {
-        if self.bytes + bytes as u64 > self.bytes_max {
-            return Err(Error::ResultTooLarge {
-                bytes_max: self.bytes_max,
-            });
-        }
-        Ok(())
-    }
-}
-
 /// Counts the answer to a read until it is sent, or refuses it if too much waits already.
 pub(crate) fn admitted(mut answer: Answer, unsent: &UnsentAnswers) -> Result<Answer, Error> {
     if let Some(rows) = &mut answer.rows {
@@ -213,27 +162,4 @@ pub(crate) fn fields(columns: &[(&str, DataType)]) -> Vec<Field> {
             flags: Vec::new(),
         })
         .collect()
-}
-
-/// Runs a query to its end.
-pub(crate) async fn collect(call: &Call<'_>, selection: Selection) -> Result<Answer, Error> {
-    let Selection {
-        fields, mut stream, ..
-    } = selection;
-    let memory = call.inner.planner.reservation()?;
-    let mut encoded = Vec::new();
-    let mut row_count = 0_u64;
-    while let Some(batch) = stream.next().await {
-        let batch = batch?;
-        if batch.num_rows() == 0 {
-            continue;
-        }
-        row_count += batch.num_rows() as u64;
-        call.room.check(row_count, encoded.len())?;
-        encode::json_rows(&batch, &call.room, &mut encoded)?;
-        let counted = memory.try_resize(encoded.len());
-        counted.map_err(|_| call.inner.planner.out_of_memory())?;
-    }
-    let answer = encoded_rows(&call.caller.user, fields, encoded, row_count);
-    admitted(answer, &call.inner.unsent)
 }

@@ -28,10 +28,11 @@ use tokio::time::Sleep;
 
 use crate::context::{QueryEngine, StatementContext};
 use crate::error::Error;
-use crate::executor::{Limits, ServerFacts};
+use crate::limits::Limits;
 use crate::names::World;
 use crate::planning::Receiver;
 use crate::scan::BATCH_ROWS;
+use crate::server_facts::ServerFacts;
 use crate::{encode, memory, params, planning, syntax, system, value};
 
 /// Batches that wait for a slow reader.

@@ -8,14 +8,14 @@ use kalam_model::Caller;
 use kalam_sql::statement::{Cell, InsertSource, Statement};
 
 use crate::cache::Prepared;
+use crate::call::Call;
 use crate::ddl;
 use crate::dml::work::{Extent, Work};
 use crate::dml::{self, Draft, Step};
 use crate::error::Error;
-use crate::executor::Call;
 use crate::point::PointRead;
 use crate::result::Answer;
-use crate::visible;
+use crate::{read, users, visible};
 
 /// Most statements between BEGIN and COMMIT.
 const STATEMENTS_MAX: usize = 1_000;
@@ -40,7 +40,12 @@ pub(crate) async fn run(
     let mut callers: Vec<Option<Caller>> = Vec::with_capacity(inside.len());
     for (offset, prepared) in inside.iter().enumerate() {
         let at = |error| numbered(error, begin + 1 + offset);
-        callers.push(call.acting(&prepared.parsed.statement).await.map_err(at)?.0);
+        callers.push(
+            users::acting(call, &prepared.parsed.statement)
+                .await
+                .map_err(at)?
+                .0,
+        );
     }
     let text = &request.sql[script[begin].parsed.range.start..script[end].parsed.range.end];
     let key = call.request_key(request, Some(begin), text)?;
@@ -169,7 +174,7 @@ pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Erro
         }
     }
     require_unwritten(call, query, work)?;
-    call.read(step.prepared, step.statement)
+    read::answer(call, step.prepared, step.statement)
         .await
         .map(Draft::of_answer)
 }

@@ -1,14 +1,14 @@
-//! CREATE, ALTER, DROP and RESTORE USER.
+//! CREATE, ALTER, DROP and RESTORE USER, and EXECUTE AS USER.
 //!
 //! Only dba and system manage accounts, and nobody one of a higher role than their own: neither by making it nor by
 //! taking it over.
 
 use kalam_engine::{Credential, NewUser, UserChange};
-use kalam_model::{Action, Role, UserId};
-use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication};
+use kalam_model::{Action, Caller, Role, UserId};
+use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication, Statement};
 
+use crate::call::Call;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::result::Answer;
 
 pub(crate) async fn create(call: &Call<'_>, statement: &CreateUser) -> Result<Answer, Error> {
@@ -81,6 +81,41 @@ pub(crate) async fn restore(call: &Call<'_>, user: &str) -> Result<Answer, Error
     call.inner.engine.users().restore(&id, call.now).await?;
     call.audit("RESTORE_USER", id.as_str(), "success").await?;
     Ok(call.message(format!("User '{id}' restored")))
+}
+
+/// The caller inside EXECUTE AS USER and the statement there; the statement itself without one. Whoever may not act
+/// as anybody learns nothing about the account.
+pub(crate) async fn acting<'s>(
+    call: &Call<'_>,
+    statement: &'s Statement,
+) -> Result<(Option<Caller>, &'s Statement), Error> {
+    let Statement::ExecuteAs { user, statement } = statement else {
+        return Ok((None, statement));
+    };
+    let denied = || Error::PermissionDenied {
+        action: format!("execute as user '{user}'"),
+    };
+    let id = user_id(user);
+    let account = match &id {
+        Ok(id) if call.caller.may_act_as(Role::User) => call.inner.engine.users().active(id)?,
+        _ => None,
+    };
+    if account.is_none() && call.caller.role.is_admin() {
+        return Err(Error::UserNotFound { name: user.clone() });
+    }
+    // To others a missing account and one that is out of reach give the same answer.
+    let Some(account) = account.filter(|account| call.caller.may_act_as(account.role)) else {
+        call.audit("EXECUTE_AS", user, "denied").await?;
+        return Err(denied());
+    };
+    let acting = call.caller.acting_as(account.id.clone(), account.role);
+    Call {
+        caller: &acting,
+        ..call.clone()
+    }
+    .audit("EXECUTE_AS", user, "allowed")
+    .await?;
+    Ok((Some(acting), statement))
 }
 
 fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> {

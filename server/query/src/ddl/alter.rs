@@ -11,10 +11,10 @@ use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef
 use kalam_sql::{COLUMNS_MAX, coerce};
 use kalam_store::{Family, hot, row_codec, stream};
 
+use crate::call::Call;
 use crate::ddl::{column, require, show, tables};
 use crate::dml::plan;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::result::Answer;
 
 /// Tries when others alter the same table at the same time.

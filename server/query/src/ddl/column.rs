@@ -6,8 +6,8 @@ use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::NewColumn;
 
+use crate::call::Call;
 use crate::error::Error;
-use crate::executor::Call;
 
 /// The definition of a new column, its default checked.
 pub(crate) fn define(call: &Call<'_>, id: ColumnId, new: &NewColumn) -> Result<ColumnDef, Error> {

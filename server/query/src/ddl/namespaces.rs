@@ -7,9 +7,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{Action, Caller, Namespace};
 use kalam_sql::statement::IfExists;
 
+use crate::call::Call;
 use crate::ddl::require;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::result::{self, Answer};
 use crate::visible;
 

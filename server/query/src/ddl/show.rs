@@ -5,9 +5,9 @@ use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_sql::statement::TableRef;
 
+use crate::call::Call;
 use crate::ddl::namespaces;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::resolve;
 use crate::result::{self, Answer};
 use crate::{system, visible};

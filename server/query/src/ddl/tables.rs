@@ -10,9 +10,9 @@ use kalam_model::{
 use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
+use crate::call::Call;
 use crate::ddl::{column, require};
 use crate::error::Error;
-use crate::executor::Call;
 use crate::resolve;
 use crate::result::Answer;
 

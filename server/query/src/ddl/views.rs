@@ -8,9 +8,9 @@ use kalam_model::name::check_new_identifier;
 use kalam_model::{Action, TableId, ViewDef};
 use kalam_sql::statement::{CreateView, IfExists, TableRef};
 
+use crate::call::Call;
 use crate::ddl::require;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::resolve;
 use crate::result::Answer;
 use crate::visible;

@@ -11,12 +11,12 @@ use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{Effort, RowValues};
 
+use crate::call::Call;
 use crate::dml::plan::{Delete, Source, Update};
 use crate::dml::returning::SEQ;
 use crate::dml::work::{Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
 use crate::error::Error;
-use crate::executor::Call;
 use crate::point::KeyFilter;
 use crate::select::Gathered;
 

@@ -10,11 +10,11 @@ use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
+use crate::call::Call;
 use crate::dml::plan::{Conflict, Insert, Source};
 use crate::dml::work::{Budget, Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
 use crate::error::Error;
-use crate::executor::Call;
 use crate::select::Gathered;
 use crate::value::coerce_computed;
 

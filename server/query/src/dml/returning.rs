@@ -11,8 +11,9 @@ use kalam_sql::ast::{self, SelectItem, SelectItemQualifiedWildcardKind};
 use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues};
 
 use crate::error::Error;
+use crate::limits::Room;
 use crate::requests::HOLE;
-use crate::result::{EncodedColumns, Room};
+use crate::result::EncodedColumns;
 use crate::visible::folded;
 
 /// The hidden column of every table.

@@ -7,10 +7,10 @@ use kalam_store::hot::KeyRange;
 use kalam_store::{Direction, KeyScan, Slice, Snapshot, key};
 
 use super::{Conditions, Rows, alias_of};
+use crate::call::Call;
 use crate::dml::returning::Output;
 use crate::dml::work::read_rows_at;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::pushdown::is_ordered_alike;
 use crate::result::Answer;
 

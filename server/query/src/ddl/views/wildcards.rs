@@ -6,9 +6,9 @@ use kalam_sql::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, WildcardAdditionalOptions, With,
 };
 
+use crate::call::Call;
 use crate::context::StatementContext;
 use crate::error::Error;
-use crate::executor::Call;
 use crate::syntax::name_subqueries;
 use crate::visible::folded;
 

@@ -1,0 +1,195 @@
+//! What one statement runs in. The code of each kind of statement imports this, and this imports none of it.
+
+use std::fmt::{self, Display, Formatter};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use kalam_engine::{Catalog, Engine};
+use kalam_link_core::http::SqlRequest;
+use kalam_model::{AuditRecord, Caller, Namespace, Timestamp};
+use kalam_sql::{Effort, EvalContext, RoundedParams};
+use serde_json::Value as Json;
+
+use crate::context::{Moment, StatementContext};
+use crate::error::Error;
+use crate::ids::Ids;
+use crate::limits::{Limits, Room};
+use crate::requests::RequestKey;
+use crate::result::{self, Answer};
+use crate::select::Planner;
+use crate::unsent::UnsentAnswers;
+
+/// What is known about a request beyond its body.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RequestMeta<'a> {
+    /// `X-Request-ID`, for logs and the audit log.
+    pub x_request_id: Option<&'a str>,
+    pub client_ip: Option<IpAddr>,
+    /// Without it addresses are relative to that of the request.
+    pub ws_origin: Option<WsOrigin<'a>>,
+    /// Parameters that are not what was written; see [`rounded_params`](crate::rounded_params).
+    pub rounded: Option<&'a RoundedParams>,
+}
+
+/// Where the client reaches the server with a WebSocket. Displays as `ws://host:port`.
+#[derive(Clone, Copy, Debug)]
+pub struct WsOrigin<'a> {
+    /// With the port, if it is not that of the scheme.
+    pub host: &'a str,
+    /// Whether there is TLS on the way.
+    pub is_secure: bool,
+}
+
+impl Display for WsOrigin<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let scheme = if self.is_secure { "wss" } else { "ws" };
+        write!(f, "{scheme}://{}", self.host)
+    }
+}
+
+/// What all statements of a server share.
+pub(crate) struct Inner {
+    pub engine: Arc<Engine>,
+    pub limits: Limits,
+    pub planner: Planner,
+    pub ids: Ids,
+    pub unsent: UnsentAnswers,
+}
+
+/// What one statement runs in.
+#[derive(Clone)]
+pub(crate) struct Call<'a> {
+    pub inner: &'a Inner,
+    pub caller: &'a Caller,
+    pub namespace: Namespace,
+    pub params: &'a [Json],
+    pub now: Timestamp,
+    /// What the statement reads, inside of a unit of work that has to read the same.
+    pub moment: Option<Moment>,
+    pub deadline: Instant,
+    pub room: Room,
+    pub meta: RequestMeta<'a>,
+}
+
+impl<'a> Call<'a> {
+    /// Sets clock and deadline for the next statement.
+    pub fn restart(&mut self) {
+        self.now = Timestamp::now();
+        self.deadline = self.inner.limits.deadline();
+    }
+
+    /// What the planner needs.
+    pub fn context(&self) -> StatementContext {
+        StatementContext {
+            namespace: self.namespace.clone(),
+            params: self.params.to_vec(),
+            rounded: self.meta.rounded.cloned(),
+            now: self.now,
+            moment: self.moment.clone(),
+            deadline: self.deadline,
+        }
+    }
+
+    /// What the statement reads.
+    pub fn moment(&self) -> Moment {
+        let moment = self.moment.clone();
+        moment.unwrap_or_else(|| Moment::now(&self.inner.engine))
+    }
+
+    pub fn catalog(&self) -> Arc<Catalog> {
+        match &self.moment {
+            Some(moment) => Arc::clone(&moment.catalog),
+            None => self.inner.engine.catalog(),
+        }
+    }
+
+    /// What compiled expressions need that no planner can evaluate instead.
+    pub fn eval(&self) -> EvalContext<'a> {
+        self.eval_within(Effort::LARGE)
+    }
+
+    /// What compiled expressions need that may go through so many bytes of text together.
+    pub fn eval_within(&self, effort: usize) -> EvalContext<'a> {
+        EvalContext {
+            now: self.now,
+            user: &self.caller.user,
+            params: self.params,
+            rounded: self.meta.rounded,
+            ids: &self.inner.ids,
+            effort: Effort::new(effort),
+        }
+    }
+
+    pub fn message(&self, text: impl Into<String>) -> Answer {
+        result::message(&self.caller.user, text)
+    }
+
+    pub fn timeout(&self) -> Error {
+        Error::Timeout {
+            limit_ms: self.inner.limits.statement_timeout_ms,
+        }
+    }
+
+    /// Fails if the statement's time is over.
+    pub fn check_time(&self) -> Result<(), Error> {
+        if Instant::now() > self.deadline {
+            Err(self.timeout())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits for `future`, at most until the deadline.
+    pub async fn within<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
+        tokio::time::timeout_at(self.deadline.into(), future)
+            .await
+            .map_err(|_| self.timeout())
+    }
+
+    /// The id under which a statement of the request is repeatable, if the request has one.
+    pub fn request_key(
+        &self,
+        request: &SqlRequest,
+        part: Option<usize>,
+        text: &str,
+    ) -> Result<Option<RequestKey>, Error> {
+        let make = |id: &String| {
+            RequestKey::new(
+                self.caller,
+                id,
+                part,
+                text,
+                self.namespace.as_str(),
+                self.params,
+            )
+        };
+        request.request_id.as_ref().map(make).transpose()
+    }
+
+    /// Adds a line to the audit log, with both identities inside EXECUTE AS.
+    pub async fn audit(&self, action: &str, target: &str, result: &str) -> Result<(), Error> {
+        let as_user = self
+            .caller
+            .actor
+            .is_some()
+            .then(|| self.caller.user.clone());
+        let record = AuditRecord {
+            at: self.now,
+            actor: self
+                .caller
+                .actor
+                .as_ref()
+                .unwrap_or(&self.caller.user)
+                .clone(),
+            as_user,
+            action: action.to_owned(),
+            target: target.to_owned(),
+            result: result.to_owned(),
+            details: None,
+            request_id: self.meta.x_request_id.map(str::to_owned),
+            address: self.meta.client_ip.map(|address| address.to_string()),
+        };
+        Ok(self.inner.engine.audit(record).await?)
+    }
+}
