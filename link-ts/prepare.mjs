@@ -1,6 +1,9 @@
 // Builds the package when npm takes it from a git URL, or packs a clone in which nothing was built.
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
+import { fileURLToPath } from "node:url";
+
+process.chdir(fileURLToPath(new URL(".", import.meta.url)));
 
 // npm also runs this while `make setup` installs the tools.
 if (process.env.npm_command !== "ci" && !existsSync("dist/wasm")) {
