@@ -31,7 +31,8 @@ pub struct Args {
     /// Check the configuration and end.
     #[arg(long)]
     pub check_config: bool,
-    /// Start although the log of writes is damaged, without what was written after the damage.
+    /// Start although the log of writes is damaged, without what was written after the damage; or although the database is
+    /// gone, with the rows that its segments hold.
     #[arg(long)]
     pub recover: bool,
 }

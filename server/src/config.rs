@@ -157,12 +157,24 @@ settings! {
         /// Number from 0 to 1023 that makes the ids of `SNOWFLAKE_ID()` unique among servers.
         number: u16 = 0,
     }
-    /// Memory of the storage engine.
+    /// RocksDB and the cold tier.
     storage: StorageConfig {
         /// Cache of blocks read from disk, with indexes and key filters, which take about 2 bytes a row.
         block_cache_bytes: usize = kalam_store::StoreOptions::default().block_cache_bytes,
         /// Rows kept in memory before they are written to a file.
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,
+        /// Cache of blocks and footers of segments.
+        segment_cache_bytes: usize = kalam_segment::FileOptions::default().cache_bytes,
+        /// How long the file of a segment stays after it was replaced or its table dropped. A backup of `db` that is
+        /// younger than this finds the files that it lists.
+        keep_replaced_hours: u32 = kalam_engine::EngineOptions::default().keep_replaced_hours,
+        /// How long a request to a bucket may take with its retries, plus a second for each 256 KB.
+        bucket_timeout_ms: u64 = kalam_segment::FileOptions::default().bucket_timeout_ms,
+        /// Whether a storage without CREDENTIALS reaches its bucket with the machine's own role.
+        machine_credentials: bool = false,
+        /// Encrypts the credentials of storages, at least 32 bytes. Without it a random one is made and kept in
+        /// `storage-key` in the data folder.
+        key: Option<Secret> = None,
     }
     /// How long things are kept that nobody deletes.
     retention: RetentionConfig {
@@ -294,6 +306,11 @@ impl Config {
         )?;
         self.check_websocket()?;
         refuse(
+            !(1..=3_600_000).contains(&self.storage.bucket_timeout_ms),
+            "storage.bucket_timeout_ms",
+            "must be from 1 to 3600000",
+        )?;
+        refuse(
             self.data.dir.as_os_str().is_empty(),
             "data.dir",
             "must not be empty",
@@ -329,10 +346,11 @@ impl Config {
 
 impl Config {
     fn check_secrets(&self) -> Result<(), ConfigError> {
-        const JWT_SECRET_BYTES_MIN: usize = 32;
+        const SECRET_BYTES_MIN: usize = 32;
         for (secret, path) in [
             (&self.root.password, "root.password"),
             (&self.jwt.secret, "jwt.secret"),
+            (&self.storage.key, "storage.key"),
             (&self.metrics.token, "metrics.token"),
         ] {
             refuse(
@@ -341,12 +359,18 @@ impl Config {
                 "`***` is only how it is printed",
             )?;
         }
-        let short = |secret: &Secret| secret.expose().len() < JWT_SECRET_BYTES_MIN;
-        refuse(
-            self.jwt.secret.as_ref().is_some_and(short),
-            "jwt.secret",
-            "must have at least 32 bytes",
-        )
+        let short = |secret: &Secret| secret.expose().len() < SECRET_BYTES_MIN;
+        for (secret, path) in [
+            (&self.jwt.secret, "jwt.secret"),
+            (&self.storage.key, "storage.key"),
+        ] {
+            refuse(
+                secret.as_ref().is_some_and(short),
+                path,
+                "must have at least 32 bytes",
+            )?;
+        }
+        Ok(())
     }
 
     fn check_websocket(&self) -> Result<(), ConfigError> {

@@ -99,7 +99,6 @@ fn run(args: &Args) -> Result<(), Error> {
     }
     if args.recover {
         kalam_server::recover(&config)?;
-        tracing::warn!("--recover: if the log was damaged, what followed the damage is given up");
     }
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if config.server.worker_threads > 0 {

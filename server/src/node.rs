@@ -10,6 +10,8 @@ use axum::Router;
 use kalam_engine::{Durability, Engine, EngineOptions};
 use kalam_model::Timestamp;
 use kalam_query::{Executor, Limits, ServerFacts, SettingRow};
+use kalam_segment::FileOptions;
+use kalam_store::cold::recover as segments;
 use kalam_store::{Store, StoreOptions};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -17,7 +19,7 @@ use tokio::task::JoinHandle;
 use crate::auth::Auth;
 use crate::auth::jwt::Tokens;
 use crate::auth::rate::RateLimit;
-use crate::config::{Config, DurabilitySetting, Secret};
+use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
 use crate::http::serve::Server;
 use crate::http::{self, Reach};
@@ -27,6 +29,9 @@ use crate::shutdown::Lifecycle;
 
 /// Where the database is inside the data folder.
 const DATABASE_FOLDER: &str = "db";
+
+/// Where the storage `local` is.
+const STORAGE_FOLDER: &str = "storage";
 
 /// How often caches and counters are tidied.
 const TIDY_INTERVAL: Duration = Duration::from_secs(5);
@@ -164,8 +169,6 @@ impl Node {
 }
 
 async fn open_engine(config: &Config) -> Result<Arc<Engine>, Error> {
-    let folder = config.data.dir.clone();
-    let store_options = store_options(config);
     let engine_options = EngineOptions {
         durability: match config.durability {
             DurabilitySetting::Sync => Durability::Sync,
@@ -175,13 +178,43 @@ async fn open_engine(config: &Config) -> Result<Arc<Engine>, Error> {
         request_retention_hours: config.retention.request_hours,
         audit_retention_days: config.retention.audit_days,
         user_retention_days: config.retention.user_days,
+        keep_replaced_hours: config.storage.keep_replaced_hours,
     };
-    let open = move || {
-        make_folder(&folder)?;
-        let store = Store::open(&folder.join(DATABASE_FOLDER), &store_options)?;
-        Engine::open(store, engine_options).map_err(Error::Engine)
-    };
-    blocking(open).await
+    let config = config.clone();
+    blocking(move || Engine::open(open_store(&config)?, engine_options).map_err(Error::Engine))
+        .await
+}
+
+fn open_store(config: &Config) -> Result<Store, Error> {
+    let (database, local) = folders(config)?;
+    if segments::is_database_lost(&database, &local)? {
+        return Err(kalam_store::Error::DatabaseLost { path: local }.into());
+    }
+    let store = Store::open(&database, &store_options(config))?;
+    Ok(store.with_files(FileOptions {
+        local: Some(local),
+        cache_bytes: config.storage.segment_cache_bytes,
+        runtime: Some(tokio::runtime::Handle::current()),
+        bucket_timeout_ms: config.storage.bucket_timeout_ms,
+        secret: secrets::secret(
+            config.storage.key.as_ref(),
+            &config.data.dir,
+            secrets::STORAGE_KEY,
+        )?,
+        machine_credentials: config.storage.machine_credentials,
+        ..FileOptions::default()
+    }))
+}
+
+/// Makes the data folder, and says where the database and the storage `local` are in it.
+fn folders(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
+    let data = &config.data.dir;
+    make_folder(data)?;
+    let absolute = std::path::absolute(data).map_err(|source| Error::DataFolder {
+        path: data.clone(),
+        source,
+    })?;
+    Ok((data.join(DATABASE_FOLDER), absolute.join(STORAGE_FOLDER)))
 }
 
 fn store_options(config: &Config) -> StoreOptions {
@@ -192,15 +225,30 @@ fn store_options(config: &Config) -> StoreOptions {
     }
 }
 
-/// Lets a server start whose log is damaged, without what was written after the damage. Live queries load anew.
+/// Lets a server start whose log is damaged, without what was written after the damage; or whose database is gone, with
+/// what its segments hold. Live queries load anew.
 ///
 /// # Errors
 ///
 /// As [`Node::start`], of the data folder.
 pub fn recover(config: &Config) -> Result<(), Error> {
-    make_folder(&config.data.dir)?;
-    let folder = config.data.dir.join(DATABASE_FOLDER);
-    drop(Store::recover(&folder, &store_options(config))?);
+    let (database, local) = folders(config)?;
+    if segments::is_database_lost(&database, &local)? {
+        let segments::Recovered { tables, rows } = segments::rebuild(
+            &database,
+            &local,
+            kalam_engine::users::ROOT,
+            Timestamp::now(),
+        )?;
+        tracing::warn!(
+            tables,
+            rows,
+            "--recover: the database was made from segments; rows that were hot are lost, and accounts are locked"
+        );
+    } else {
+        drop(Store::recover(&database, &store_options(config))?);
+        tracing::warn!("--recover: if the log was damaged, what followed the damage is given up");
+    }
     Ok(())
 }
 
@@ -216,15 +264,10 @@ fn make_folder(path: &Path) -> Result<(), Error> {
     })
 }
 
-/// Makes root if there is nobody yet. A password that is made here is in its file before the account exists, so that a
+/// Makes root if it is not there. A password that is made here is in its file before the account exists, so that a
 /// crash between the two leaves no account that nobody can use.
 async fn first_start(engine: &Engine, config: &Config) -> Result<Option<FirstPassword>, Error> {
-    if !engine
-        .users()
-        .page(None, 1)
-        .map_err(Error::Engine)?
-        .is_empty()
-    {
+    if engine.users().has_root().map_err(Error::Engine)? {
         return Ok(None);
     }
     let (password, first) = match &config.root.password {
@@ -246,10 +289,11 @@ async fn first_start(engine: &Engine, config: &Config) -> Result<Option<FirstPas
 }
 
 fn tokens(config: &Config) -> Result<Tokens, Error> {
-    let secret = match &config.jwt.secret {
-        Some(secret) => Secret::expose(secret).as_bytes().to_vec(),
-        None => secrets::jwt_secret(&config.data.dir)?,
-    };
+    let secret = secrets::secret(
+        config.jwt.secret.as_ref(),
+        &config.data.dir,
+        secrets::JWT_SECRET,
+    )?;
     Ok(Tokens::new(
         &secret,
         config.jwt.access_seconds,

@@ -4,10 +4,14 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use crate::config::Secret;
 use crate::error::Error;
 
 /// Signs the tokens.
-const JWT_SECRET: &str = "jwt-secret";
+pub(crate) const JWT_SECRET: &str = "jwt-secret";
+
+/// Encrypts the credentials of storages.
+pub(crate) const STORAGE_KEY: &str = "storage-key";
 
 /// Holds the first password of root.
 const ROOT_CREDENTIAL: &str = "root-credential";
@@ -18,9 +22,16 @@ const SECRET_BYTES: usize = 32;
 /// Bytes of a made password: 128 bits.
 const PASSWORD_BYTES: usize = 16;
 
-/// The secret in `folder`, made if there is none.
-pub(crate) fn jwt_secret(folder: &Path) -> Result<Vec<u8>, Error> {
-    let path = folder.join(JWT_SECRET);
+/// The secret that is configured, else that in a file of `folder`, which is made if it is missing.
+pub(crate) fn secret(
+    configured: Option<&Secret>,
+    folder: &Path,
+    file: &str,
+) -> Result<Vec<u8>, Error> {
+    if let Some(secret) = configured {
+        return Ok(secret.expose().as_bytes().to_vec());
+    }
+    let path = folder.join(file);
     match std::fs::read_to_string(&path) {
         Ok(text) if text.trim().len() >= SECRET_BYTES => Ok(text.trim().as_bytes().to_vec()),
         Ok(_) => Err(Error::SecretTooShort { path }),
@@ -83,13 +94,13 @@ mod tests {
     #[test]
     fn secrets_are_made_once_and_are_private() {
         let folder = tempfile::tempdir().unwrap();
-        let first = jwt_secret(folder.path()).unwrap();
+        let first = secret(None, folder.path(), JWT_SECRET).unwrap();
         assert_eq!(first.len(), 64);
-        assert_eq!(jwt_secret(folder.path()).unwrap(), first);
+        assert_eq!(secret(None, folder.path(), JWT_SECRET).unwrap(), first);
         assert_eq!(mode(&folder.path().join(JWT_SECRET)), 0o600);
         std::fs::write(folder.path().join(JWT_SECRET), "short\n").unwrap();
         assert!(matches!(
-            jwt_secret(folder.path()),
+            secret(None, folder.path(), JWT_SECRET),
             Err(Error::SecretTooShort { .. })
         ));
 

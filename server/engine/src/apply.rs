@@ -7,6 +7,7 @@
 mod ddl;
 mod meta;
 mod reconcile;
+mod segment;
 mod user;
 mod write;
 
@@ -14,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, Command, GroupId, Rejection, Scope, SeqId, TableDef, TableKind, TableNumber, UserId,
+    Applied, Begun, Command, FileWork, GroupId, Rejection, Scope, SeqId, TableDef, TableKind,
+    TableNumber, UserId,
 };
 use kalam_store::meta::{self as store_meta, TableFloors};
 use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
@@ -51,6 +53,8 @@ pub struct Applier {
     catalog_changed: bool,
     /// The data group's copies of the schemas.
     schemas: BTreeMap<TableNumber, Arc<Layouts>>,
+    /// The segments that are being made: those of one round.
+    begun: BTreeMap<Slice, Begun>,
     /// Of the data group (I1).
     last_seq: SeqId,
     last_seq_stored: SeqId,
@@ -78,6 +82,11 @@ impl Applier {
             schemas: versions
                 .into_iter()
                 .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
+                .collect(),
+            begun: store_meta::BEGUN
+                .all(&snapshot)?
+                .into_iter()
+                .map(|begun| (Slice::of(&begun.folder), begun))
                 .collect(),
             last_seq,
             last_seq_stored: last_seq,
@@ -123,6 +132,17 @@ impl Applier {
             Command::PurgeRequests { before } => requests::purge(batch, before)
                 .map(purged)
                 .map_err(Refusal::from),
+            Command::BeginSegment { folder, seqs } => self.begin_segment(batch, folder, seqs),
+            Command::AddSegment { begun, segment } => {
+                self.add_segment(batch, &begun, segment.as_deref())
+            }
+            Command::AbandonSegment { table, scope } => {
+                let slice = Slice::new(table, &scope);
+                self.abandon_segments(batch, |other| *other == slice)
+            }
+            Command::ForgetSegments { table, scopes } => {
+                self.forget_segments(batch, table, &scopes)
+            }
             Command::Meta(command) => self.apply_meta(batch, command),
         };
         match result {
@@ -174,6 +194,7 @@ impl Applier {
             ..floors.unwrap_or_default()
         };
         store_meta::TABLE_FLOORS.put(batch, &key, &floors);
+        self.keep_definition(batch, number);
         self.durable = true;
         Ok(Applied::Done)
     }
@@ -185,18 +206,23 @@ impl Applier {
         hot::drop_table(batch, table)?;
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
+        self.ask_for(batch, FileWork::DroppedTable(table));
+        self.abandon_segments(batch, |slice| slice.table() == table)?;
         self.schemas.remove(&table);
         self.durable = true;
         Ok(Applied::Done)
     }
 
     fn purge_rows_of(&mut self, batch: &mut Batch, user: UserId) -> Result<Applied, Refusal> {
-        let scope = Scope::User(user);
-        for table in self.schemas.keys() {
-            let slice = Slice::new(*table, &scope);
+        let scope = Scope::User(user.clone());
+        for table in Vec::from_iter(self.schemas.keys().copied()) {
+            let slice = Slice::new(table, &scope);
             hot::drop_slice(batch, &slice)?;
             stream::drop_slice(batch, &slice)?;
+            self.forget_slice(batch, table, &scope)?;
         }
+        self.ask_for(batch, FileWork::PurgedUser(user));
+        self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;
         self.durable = true;
         Ok(Applied::Done)
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, AuditRecord, Command, GroupId, MetaCommand, Namespace, Rejection, TableDef, TableId,
-    Timestamp, ViewDef,
+    Applied, AuditRecord, Command, GroupId, MetaCommand, Namespace, Rejection, StorageDef,
+    TableDef, TableId, Timestamp, ViewDef,
 };
 
 use crate::Engine;
@@ -125,6 +125,32 @@ impl Engine {
     pub async fn drop_view(&self, id: &TableId) -> Result<(), Error> {
         match self.meta(MetaCommand::DropView { id: id.clone() }).await? {
             Applied::Rejected(Rejection::Missing { .. }) => Err(Error::ViewNotFound(id.clone())),
+            other => done(other),
+        }
+    }
+
+    /// `def.revision` is 1 for a new storage, else one more than that of the definition which it was made from.
+    pub async fn put_storage(
+        &self,
+        mut def: StorageDef,
+        credentials: Option<&str>,
+    ) -> Result<(), Error> {
+        let existing = kalam_store::meta::STORAGES.all(&self.snapshot())?;
+        self.store()
+            .files()?
+            .admit(&mut def, credentials, &existing)?;
+        let (name, is_new) = (def.id.clone(), def.revision == 1);
+        match self
+            .meta(MetaCommand::PutStorage {
+                storage: Box::new(def),
+            })
+            .await?
+        {
+            Applied::Rejected(Rejection::Stale) if is_new => Err(Error::Exists {
+                kind: "storage",
+                name,
+            }),
+            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
             other => done(other),
         }
     }

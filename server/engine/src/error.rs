@@ -42,6 +42,21 @@ pub enum Error {
     #[error("namespace '{0}' cannot be dropped")]
     NamespaceRequired(Namespace),
 
+    #[error("storage '{id}' is in use: {by}")]
+    StorageInUse { id: String, by: String },
+    #[error("no segment has the file {0}")]
+    SegmentNotFound(String),
+    #[error("the file {0} is not damaged")]
+    NotDamaged(String),
+    #[error("job not found: `{0}`")]
+    JobNotFound(String),
+    #[error("job '{0}' has ended")]
+    JobEnded(String),
+    #[error("too many jobs are waiting")]
+    TooManyJobs,
+    #[error("internal error: the job panicked")]
+    JobPanicked,
+
     #[error("user not found: `{0}`")]
     UserNotFound(UserId),
     #[error(
@@ -71,7 +86,31 @@ pub enum Error {
     PasswordHash { reason: String },
 }
 
+impl From<kalam_segment::Error> for Error {
+    fn from(error: kalam_segment::Error) -> Self {
+        Self::Store(error.into())
+    }
+}
+
 impl Error {
+    /// The message, with what a storage has answered.
+    #[must_use]
+    pub fn for_administrators(&self) -> String {
+        self.of_files().map_or_else(
+            || self.to_string(),
+            kalam_segment::Error::for_administrators,
+        )
+    }
+
+    /// What went wrong with a file or a storage, if that is what did.
+    #[must_use]
+    pub fn of_files(&self) -> Option<&kalam_segment::Error> {
+        match self {
+            Self::Store(kalam_store::Error::Files(error)) => Some(error),
+            _ => None,
+        }
+    }
+
     /// The code that a client sees.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
@@ -85,19 +124,28 @@ impl Error {
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,
             Self::NamespaceNotFound(_) => ErrorCode::NamespaceNotFound,
             Self::TableNotFound(_) => ErrorCode::TableNotFound,
-            Self::ViewNotFound(_) | Self::UserNotFound(_) => ErrorCode::NotFound,
+            Self::SegmentNotFound(_)
+            | Self::JobNotFound(_)
+            | Self::ViewNotFound(_)
+            | Self::UserNotFound(_) => ErrorCode::NotFound,
             Self::NamespaceNotEmpty(_)
             | Self::NamespaceRequired(_)
             | Self::UserNotDeleted(_)
             | Self::UserPurged(_)
             | Self::RootRequired
+            | Self::StorageInUse { .. }
+            | Self::NotDamaged(_)
+            | Self::JobEnded(_)
             | Self::WeakPassword { .. } => ErrorCode::InvalidInput,
             Self::InvalidCredentials | Self::InvalidRefreshToken => ErrorCode::InvalidCredentials,
-            Self::AccountLocked { .. } | Self::TooManyLogins { .. } => ErrorCode::RateLimitExceeded,
+            Self::TooManyJobs | Self::AccountLocked { .. } | Self::TooManyLogins { .. } => {
+                ErrorCode::RateLimitExceeded
+            }
             Self::Thread(_)
             | Self::WrongGroup(_)
             | Self::UnexpectedAnswer(_)
             | Self::Random
+            | Self::JobPanicked
             | Self::PasswordHash { .. } => ErrorCode::InternalError,
         }
     }

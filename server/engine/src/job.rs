@@ -1,5 +1,9 @@
 //! Background work. What it finds out goes through propose like everything else.
 
+mod cold;
+mod list;
 mod retention;
 
+pub use cold::{ColdTier, Order};
+pub use list::{Job, JobInfo, JobKind, JobStatus, Jobs};
 pub(crate) use retention::Retention;

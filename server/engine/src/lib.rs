@@ -1,10 +1,11 @@
 //! The domain core of the server: what exists, in which order it changes and who may sign in.
 //!
-//! An [`Engine`] owns the catalog, the accounts, the thread that orders and applies commands, and the jobs that remove
-//! what has outlived its time. It knows neither SQL text nor HTTP.
+//! An [`Engine`] owns the catalog, the accounts, the thread that orders and applies commands, and the jobs that move
+//! rows to segments and remove what has outlived its time. It knows neither SQL text nor HTTP.
 
 mod apply;
 mod catalog;
+mod cold_news;
 mod ddl;
 mod drawn;
 mod error;
@@ -28,6 +29,7 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 pub use apply::Applier;
 pub use catalog::{Catalog, Table};
 pub use error::Error;
+pub use job::{ColdTier, Job, JobInfo, JobKind, JobStatus, Jobs, Order};
 pub use lock::KeyGuard;
 pub use propose::{Durability, LocalProposer, Proposer};
 pub use published::Effects;
@@ -55,6 +57,8 @@ pub struct EngineOptions {
     pub audit_retention_days: u32,
     /// How long a dropped user can be restored; then the rows go.
     pub user_retention_days: u32,
+    /// How long the file of a segment stays after another has replaced it.
+    pub keep_replaced_hours: u32,
 }
 
 impl Default for EngineOptions {
@@ -65,6 +69,7 @@ impl Default for EngineOptions {
             request_retention_hours: 24,
             audit_retention_days: 90,
             user_retention_days: 30,
+            keep_replaced_hours: 72,
         }
     }
 }
@@ -76,6 +81,7 @@ pub struct Engine {
     proposer: Arc<LocalProposer>,
     live: Arc<Live>,
     retention: Retention,
+    cold: ColdTier,
     users: Users,
     snowflakes: Snowflakes,
     drawn: Drawn,
@@ -110,6 +116,12 @@ impl Engine {
             Arc::clone(&published),
             &options,
         )?;
+        let cold = ColdTier::start(
+            store.clone(),
+            Arc::clone(&proposer),
+            Arc::clone(&published),
+            &options,
+        )?;
         let users = Users::new(store.clone(), Arc::clone(&proposer), Arc::clone(&published))?;
         Ok(Arc::new(Self {
             store,
@@ -117,6 +129,7 @@ impl Engine {
             proposer,
             live,
             retention,
+            cold,
             users,
             snowflakes: Snowflakes::new(options.node, drawn_until),
             drawn,
@@ -145,6 +158,12 @@ impl Engine {
     #[must_use]
     pub fn live(&self) -> &Arc<Live> {
         &self.live
+    }
+
+    /// Flushes, compactions and storages.
+    #[must_use]
+    pub fn cold(&self) -> &ColdTier {
+        &self.cold
     }
 
     /// The number of the newest change.
@@ -180,12 +199,12 @@ impl Engine {
     pub async fn write(&self, command: WriteCommand) -> Result<Applied, Error> {
         self.drawn
             .note(&self.store, self.snowflakes.reached(), command.time)?;
-        // The answer is bounded as a result: a request id does not make a write too large.
+        // The answer is bounded as a result: a request id does not make a write too large, and neither do cold rows.
         let answer_bytes = command
             .request
             .as_ref()
             .map_or(0, |request| request.answer.len());
-        let bytes = command.encoded_bytes() - answer_bytes;
+        let bytes = command.encoded_bytes() - answer_bytes - command.cold_bytes();
         if bytes > COMMAND_BYTES_MAX {
             return Err(Error::StatementTooLarge {
                 bytes,
@@ -233,6 +252,7 @@ impl Engine {
     /// Ends the jobs, answers every command that waits, syncs and joins the threads. Blocks; later writes get
     /// `ShuttingDown`. Idempotent.
     pub fn close(&self) {
+        self.cold.close();
         self.retention.close();
         self.proposer.close();
         self.live.close();

@@ -33,6 +33,7 @@ use kalam_store::Store;
 pub use conn::{Conn, ConnOptions, Identity, Output};
 pub use info::{LiveInfo, SessionInfo};
 pub use job::{LoadJob, Loaded};
+pub use load::Pause;
 pub use queue::{Bounds, ConnQueue, Peer};
 pub use served::{ReadRows, ServedTable};
 pub use window::check_limit;

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kalam_model::{Change, SeqId, TableNumber, UserId, UserRecord};
+use kalam_store::Slice;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
 use crate::catalog::Catalog;
+use crate::cold_news::{ColdNews, SliceName};
 use crate::error::Error;
 use crate::seen::Seen;
 
@@ -25,6 +27,11 @@ pub struct Effects {
     pub(crate) streams: BTreeMap<TableNumber, SeqId>,
     /// What happened to the rows of watched tables, in commit order.
     pub(crate) changes: Vec<Change>,
+    /// Watched slices with changes that are missing there, since their old rows were cold and not sent.
+    pub(crate) untold: BTreeSet<Slice>,
+    /// Hot rows that slices of tables with a flush policy have gained, or more.
+    pub(crate) grown: Vec<(SliceName, u64)>,
+    pub(crate) has_file_work: bool,
 }
 
 impl Effects {
@@ -43,6 +50,7 @@ pub(crate) struct Published {
     catalog: ArcSwap<Catalog>,
     pub(crate) users: UserCache,
     pub(crate) seen: Seen,
+    pub(crate) cold: ColdNews,
     /// The newest row of each STREAM table that got rows since the start. Lets the retention job leave idle tables alone.
     streams: Mutex<BTreeMap<TableNumber, SeqId>>,
     /// What earlier runs left in a STREAM table is not newer.
@@ -55,6 +63,7 @@ impl Published {
             catalog: ArcSwap::new(catalog),
             users: UserCache::new(),
             seen: Seen::default(),
+            cold: ColdNews::default(),
             streams: Mutex::default(),
             started_at,
         }
@@ -75,11 +84,16 @@ impl Published {
 
     /// After the commit, before its commands are answered: whoever got an answer sees what it did.
     pub(crate) fn publish(&self, effects: Effects) {
+        let concerns_cold_tier =
+            effects.catalog.is_some() || effects.has_file_work || !effects.grown.is_empty();
         if let Some(catalog) = effects.catalog {
             self.streams
                 .lock()
                 .retain(|table, _| catalog.table_by_number(*table).is_some());
             self.catalog.store(catalog);
+        }
+        if concerns_cold_tier {
+            self.cold.tell(effects.grown, effects.has_file_work);
         }
         for user in &effects.users {
             self.users.forget(user);

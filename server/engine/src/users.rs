@@ -71,6 +71,7 @@ pub enum UserChange {
     Password(String),
     Role(Role),
     Email(Option<String>),
+    Storage(String),
 }
 
 impl std::fmt::Debug for UserChange {
@@ -78,6 +79,7 @@ impl std::fmt::Debug for UserChange {
         match self {
             Self::Password(_) => f.write_str("Password(…)"),
             Self::Role(role) => write!(f, "Role({role})"),
+            Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }
@@ -124,13 +126,13 @@ impl Users {
         Ok(meta::USERS.page(&self.store.snapshot(), after, limit)?)
     }
 
-    /// Makes `root` if there is no account yet. Without a password it draws one and returns it, this once.
+    /// Makes `root` if it is not there. Without a password it draws one and returns it, this once.
     pub async fn first_start(
         &self,
         password: Option<String>,
         now: Timestamp,
     ) -> Result<Option<String>, Error> {
-        if !self.page(None, 1)?.is_empty() {
+        if self.has_root()? {
             return Ok(None);
         }
         let drawn = if password.is_none() {
@@ -140,10 +142,9 @@ impl Users {
         };
         let credential =
             Credential::Password(password.or_else(|| drawn.clone()).unwrap_or_default());
-        let id = UserId::new(ROOT).expect("`root` is a sound name");
         self.create(
             NewUser {
-                id,
+                id: root(),
                 role: Role::System,
                 email: None,
                 credential,
@@ -152,6 +153,11 @@ impl Users {
         )
         .await?;
         Ok(drawn)
+    }
+
+    /// False before the first start, and in a database that was recovered from its segments.
+    pub fn has_root(&self) -> Result<bool, Error> {
+        Ok(self.get(&root())?.is_some())
     }
 
     /// Fails if the name is taken, also by a deleted account.
@@ -231,15 +237,30 @@ impl Users {
                 .await
             }
             UserChange::Email(email) => {
-                self.update(id, |user| {
-                    require_active(user)?;
-                    user.email.clone_from(&email);
-                    user.updated_at = now;
-                    Ok(())
-                })
-                .await
+                self.set(id, now, |user| user.email.clone_from(&email))
+                    .await
+            }
+            UserChange::Storage(storage) => {
+                self.set(id, now, |user| user.storage_id = Some(storage.clone()))
+                    .await
             }
         }
+    }
+
+    /// A change after which the account's tokens stay valid.
+    async fn set(
+        &self,
+        id: &UserId,
+        now: Timestamp,
+        change: impl Fn(&mut UserRecord),
+    ) -> Result<Arc<UserRecord>, Error> {
+        self.update(id, |user| {
+            require_active(user)?;
+            change(user);
+            user.updated_at = now;
+            Ok(())
+        })
+        .await
     }
 
     /// Soft: the account cannot sign in and its tokens end. Its name stays taken for ever, its rows stay until the
@@ -388,6 +409,10 @@ fn taken(existing: &UserRecord) -> Error {
             name: existing.id.to_string(),
         }
     }
+}
+
+fn root() -> UserId {
+    UserId::new(ROOT).expect("`root` is a sound name")
 }
 
 fn require_active(user: &UserRecord) -> Result<(), Error> {

@@ -8,9 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::group::Slot;
 use crate::name::{Namespace, TableId};
 use crate::record::{self, RecordError};
-use crate::row::Row;
+use crate::row::{Row, RowKey};
 use crate::scope::Scope;
+use crate::segment::{Begun, Segment, SliceFolder};
+use crate::seq_range::SeqRange;
 use crate::stamp::Timestamp;
+use crate::storage::StorageDef;
 use crate::table::{TableDef, TableNumber, ViewDef};
 use crate::user::{AuditRecord, RefreshFamily, UserRecord};
 
@@ -38,6 +41,21 @@ pub enum Command {
     ExpireStream { table: TableNumber, below: SeqId },
     /// To a data group: forget the answers of requests older than this.
     PurgeRequests { before: Timestamp },
+    /// To a data group: the rows that live in this range at this position, hot or cold, are to become one segment.
+    BeginSegment { folder: SliceFolder, seqs: SeqRange },
+    /// To a data group: the segment that was begun takes the place of all that was in its range. `None` if no row lived
+    /// there.
+    AddSegment {
+        begun: Begun,
+        segment: Option<Box<Segment>>,
+    },
+    /// To a data group: the segment that was begun in the slice will not be added. Idempotent.
+    AbandonSegment { table: TableNumber, scope: Scope },
+    /// To a data group: forget the segments of these slices of a dropped table. Idempotent.
+    ForgetSegments {
+        table: TableNumber,
+        scopes: Vec<Scope>,
+    },
     /// To the meta group.
     Meta(MetaCommand),
 }
@@ -81,6 +99,13 @@ impl WriteCommand {
             .map_or(0, RequestRecord::encoded_bytes);
         FRAME_BYTES + writes.sum::<usize>() + request
     }
+
+    /// The part of that which is there only because rows are cold.
+    #[must_use]
+    pub fn cold_bytes(&self) -> usize {
+        let mutations = self.writes.iter().flat_map(|write| &write.mutations);
+        mutations.map(Mutation::cold_bytes).sum()
+    }
 }
 
 // Each FRAME_BYTES has the names of the fields, the marks, and numbers at their longest: what does not depend on texts
@@ -100,13 +125,23 @@ impl TableWrite {
 
 impl Mutation {
     fn encoded_bytes(&self) -> usize {
-        let (frame_bytes, old, new) = match self {
-            Self::Insert { row } => (13, None, Some(row)),
-            Self::Update { old, row, .. } => (35, old.as_ref(), Some(row)),
-            Self::Delete { old, .. } => (31, old.as_ref(), None),
+        self.cold_bytes()
+            + match self {
+                Self::Insert { row } => 13 + row.encoded_bytes(),
+                Self::Update { row, .. } => 35 + row.encoded_bytes(),
+                Self::Delete { .. } => 31,
+            }
+    }
+
+    fn cold_bytes(&self) -> usize {
+        const KEY_FRAME_BYTES: usize = 7;
+        let (old, key) = match self {
+            Self::Insert { .. } => return 0,
+            Self::Update { old, .. } => (old, None),
+            Self::Delete { old, key, .. } => (old, key.as_ref()),
         };
-        let rows = old.into_iter().chain(new).map(Row::encoded_bytes);
-        frame_bytes + rows.sum::<usize>()
+        old.as_ref().map_or(0, Row::encoded_bytes)
+            + key.map_or(0, |key| KEY_FRAME_BYTES + key.0.len())
     }
 }
 
@@ -124,8 +159,10 @@ pub struct TableWrite {
     /// The schema by which the rows are laid out; another version in the group rejects the command.
     pub schema_version: u32,
     pub scope: Scope,
-    /// The slice's manifest version, if the write relied on a read of cold rows (I10).
-    pub manifest_version: Option<u64>,
+    /// Whether cold versions come without their old rows, because those are too many. Subscribers then read on from
+    /// storage (I6). Else such a mutation is stale: its version went cold after it was read.
+    #[serde(default)]
+    pub omits_old_rows: bool,
     pub mutations: Vec<Mutation>,
 }
 
@@ -140,8 +177,13 @@ pub enum Mutation {
         old: Option<Row>,
         row: Row,
     },
-    /// Removes the version `old_seq`. `old` is the whole old row if that version is cold.
-    Delete { old_seq: SeqId, old: Option<Row> },
+    /// Removes the version `old_seq`. `old` is the whole old row and `key` its key if that version is cold.
+    Delete {
+        old_seq: SeqId,
+        old: Option<Row>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        key: Option<RowKey>,
+    },
 }
 
 /// Makes a write repeatable: a second command with the same user and id is not applied but answered with the first
@@ -191,6 +233,14 @@ pub enum MetaCommand {
     },
     DropView {
         id: TableId,
+    },
+    /// Rejected unless the stored revision is `storage.revision - 1`, or there is none and that is 0.
+    PutStorage {
+        storage: Box<StorageDef>,
+    },
+    /// Rejected while a table names it.
+    DropStorage {
+        id: String,
     },
     /// Rejected if the name is taken, also by a deleted account.
     CreateUser {
@@ -254,6 +304,8 @@ pub enum Applied {
     },
     /// A table as it stands now: the answer of CREATE and ALTER.
     Table(TableDef),
+    /// The answer of `BeginSegment`.
+    Begun(Begun),
     Done,
     /// A removal did as much as one command may: the same command goes on with it.
     Unfinished,
@@ -277,7 +329,7 @@ pub enum Rejection {
     DuplicateKey { table: TableNumber, mutation: u64 },
     /// The key of a row is too long. `mutation` counts as above.
     KeyTooLong { table: TableNumber, mutation: u64 },
-    /// A replaced version is no longer live, or the manifest is another (I10). Read again and retry.
+    /// A replaced version is no longer live (I10), or a segment does not fit among the others. Read again and retry.
     Stale,
     /// The table has another schema version. Read the catalog again and retry.
     SchemaChanged { table: TableNumber },

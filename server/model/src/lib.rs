@@ -8,7 +8,10 @@ pub mod name;
 pub mod record;
 pub mod row;
 pub mod scope;
+pub mod segment;
+pub mod seq_range;
 pub mod stamp;
+pub mod storage;
 pub mod table;
 pub mod user;
 
@@ -24,7 +27,10 @@ pub use name::{NameError, Namespace, TableId, check_identifier};
 pub use record::RecordError;
 pub use row::{Row, RowKey};
 pub use scope::Scope;
+pub use segment::{Begun, ColumnSummary, FileWork, Place, Segment, SliceFolder};
+pub use seq_range::SeqRange;
 pub use stamp::{Snowflakes, Timestamp};
+pub use storage::{BucketConfig, StorageDef, StorageKind, Templates};
 pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
     TableOptions, ViewDef, WriteLevel,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::{Namespace, TableId};
 use crate::stamp::Timestamp;
+use crate::storage::StorageKind;
 
 /// Number of a table inside all keys; never reused, also after DROP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -77,6 +78,7 @@ macro_rules! spelled {
 
 spelled!(TableKind { User = "USER", Shared = "SHARED", Stream = "STREAM" });
 spelled!(AccessLevel { Public = "PUBLIC", Private = "PRIVATE", Restricted = "RESTRICTED" });
+spelled!(StorageKind { Filesystem = "filesystem", S3 = "s3", Gcs = "gcs", Azure = "azure" });
 spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
 /// The text is none of the allowed words.

@@ -2,9 +2,11 @@
 
 use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::FutureExt as _;
 use kalam_engine::{Catalog, Engine};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, Namespace, Timestamp};
@@ -145,6 +147,29 @@ impl<'a> Call<'a> {
         tokio::time::timeout_at(self.deadline.into(), future)
             .await
             .map_err(|_| self.timeout())
+    }
+
+    /// The same for a read of rows, which costs no timer unless it waits for a file.
+    pub async fn reading<T, E: Into<Error>>(
+        &self,
+        read: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Error> {
+        let mut read = pin!(read);
+        if let Some(done) = read.as_mut().now_or_never() {
+            return done.map_err(Into::into);
+        }
+        Box::pin(self.within(read)).await?.map_err(Into::into)
+    }
+
+    /// The same for work on a thread that may block.
+    pub async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, kalam_store::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        Ok(self
+            .within(tokio::task::spawn_blocking(work))
+            .await?
+            .map_err(Error::foreign)??)
     }
 
     /// The id under which a statement of the request is repeatable, if the request has one.

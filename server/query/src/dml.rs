@@ -19,14 +19,14 @@ use kalam_link_core::{SeqId, UserId, Value};
 use kalam_model::{Applied, Rejection, Row, RowKey, Scope, Slot, Timestamp, WriteCommand, slot_of};
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_sql::{Expr, RowValues};
-use kalam_store::{Slice, hot};
+use kalam_store::Slice;
 
 use crate::cache::Prepared;
 use crate::call::Call;
 use crate::context::Moment;
 use crate::dml::plan::{Form, Plan, Source};
 use crate::dml::returning::{KnownSeq, Output};
-use crate::dml::work::{Budget, Extent, Guard, Sealed, Ticket, Work};
+use crate::dml::work::{Budget, Carried, Extent, Guard, Sealed, Ticket, Work};
 use crate::error::Error;
 use crate::requests::{RequestKey, WriteAnswer};
 use crate::resolve;
@@ -180,12 +180,12 @@ pub(crate) async fn run(
         }
         None => Slot(0),
     };
-    let mut locks = Locks::default();
+    let (mut locks, mut carried) = (Locks::default(), Carried::Cold);
     for attempt in 0..TRIES_MAX {
         if attempt >= HASTY_TRIES {
             call.within(tokio::time::sleep(PAUSE)).await?;
         }
-        let (work, evaluated) = evaluate_under(&mut locks, steps, extent).await;
+        let (mut work, evaluated) = evaluate_under(&mut locks, steps, extent).await;
         let drafts = match evaluated {
             Ok(drafts) => drafts,
             // The first try of the same request may have been written meanwhile.
@@ -194,11 +194,12 @@ pub(crate) async fn run(
                 _ => return Err(error),
             },
         };
+        call.reading(work.fetch_old_rows(carried)).await?;
         call.check_time()?;
         let guards = work.guards();
         if !guards.is_empty() && !locks.cover(&guards) {
             locks.extend(call, &guards).await?;
-            if !still_live(call, &guards)? {
+            if !work.is_still_live(&engine.snapshot())? {
                 continue;
             }
         }
@@ -217,8 +218,9 @@ pub(crate) async fn run(
             Applied::Replayed { outcome, answer } => {
                 return Ok(finish(WriteAnswer::decode_all(&answer)?, outcome.first_seq));
             }
+            Applied::Rejected(Rejection::Stale) => carried = Carried::All,
             Applied::Rejected(rejection) => again(rejection, call, key, conditional)?,
-            Applied::Table(_) | Applied::Done | Applied::Unfinished => {
+            Applied::Table(_) | Applied::Begun(_) | Applied::Done | Applied::Unfinished => {
                 return Err(Error::internal("a write was answered as DDL"));
             }
         }
@@ -286,9 +288,7 @@ fn again(
     conditional: bool,
 ) -> Result<(), Error> {
     match rejection {
-        Rejection::Stale | Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => {
-            Ok(())
-        }
+        Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => Ok(()),
         // A plain INSERT was faster than ON CONFLICT; the next try finds its row.
         Rejection::DuplicateKey { .. } if conditional => Ok(()),
         Rejection::DuplicateKey { table, mutation } => {
@@ -479,17 +479,6 @@ impl Locks {
         self.held = Some(call.within(call.inner.engine.lock_keys(all)).await?);
         Ok(())
     }
-}
-
-/// Whether every version that was read is still the live one.
-fn still_live(call: &Call<'_>, guards: &[Guard]) -> Result<bool, Error> {
-    let snapshot = call.inner.engine.snapshot();
-    for guard in guards {
-        if hot::live_seq(&snapshot, &guard.slice, &guard.key)? != guard.base {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
 
 /// Values that a scan computed for SET, in the order of the assignments.

@@ -111,6 +111,17 @@ pub enum Error {
     #[error("the rows were changed by another writer meanwhile")]
     Conflict,
 
+    // The cold tier.
+    /// With all that the storage has answered: only statements of administrators give it.
+    #[error("{}", .0.for_administrators())]
+    Storage(kalam_engine::Error),
+    #[error("job '{id}' {state}")]
+    Job {
+        id: String,
+        code: ErrorCode,
+        state: String,
+    },
+
     // Transactions.
     #[error("BEGIN without COMMIT or ROLLBACK: nothing was written")]
     UnfinishedTransaction,
@@ -128,6 +139,9 @@ pub enum Error {
     /// Evaluating failed: overflow, division by zero, a cast.
     #[error("{message}")]
     Execution { message: String },
+    /// A copy of an error that several partitions of a query hold.
+    #[error("{message}")]
+    Shared { code: ErrorCode, message: String },
     #[error("the statement took longer than {limit_ms} ms")]
     Timeout { limit_ms: u64 },
     #[error("the result has more than {rows_max} rows")]
@@ -147,6 +161,12 @@ pub enum Error {
     /// What it says is the same for all statements, so that it holds nothing of theirs.
     #[error("internal error: {what}")]
     Internal { what: &'static str },
+}
+
+impl From<kalam_segment::Error> for Error {
+    fn from(error: kalam_segment::Error) -> Self {
+        Self::Store(error.into())
+    }
 }
 
 fn of_row(row: Option<u64>) -> String {
@@ -190,7 +210,8 @@ impl Error {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Sql(error) => error.code(),
-            Self::Engine(error) => error.code(),
+            Self::Engine(error) | Self::Storage(error) => error.code(),
+            Self::Job { code, .. } | Self::Shared { code, .. } => *code,
             Self::Store(error) => error.code(),
             Self::Cell { source, .. } => source.code(),
             Self::Statement { source, .. } => source.code(),
@@ -254,6 +275,9 @@ impl Error {
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {
                 Some("DROP NAMESPACE … CASCADE drops what it holds too".to_owned())
             }
+            Self::Job { id, .. } => Some(format!(
+                "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
+            )),
             Self::Conflict => Some("try again".to_owned()),
             Self::UnsentAnswers { .. } => {
                 Some("read the answers that are there, then try again".to_owned())

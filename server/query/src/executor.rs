@@ -22,7 +22,7 @@ use crate::result::{self, Answer};
 use crate::select::{Planner, Selection};
 use crate::server_facts::ServerFacts;
 use crate::unsent::UnsentAnswers;
-use crate::{ddl, dml, encode, live, read, transaction, users};
+use crate::{cold_tier, ddl, dml, encode, live, read, transaction, users};
 
 /// What a request gave: a result per statement, up to the one that failed.
 #[derive(Debug)]
@@ -316,6 +316,7 @@ impl Call<'_> {
                 ddl::show::describe(self, table, *history).await
             }
             Statement::ShowStats { table } => ddl::show::stats(self, table).await,
+            Statement::Storage(statement) => cold_tier::run(self, statement).await,
             Statement::CreateUser(create) => users::create(self, create).await,
             Statement::AlterUser { user, change } => users::alter(self, user, change).await,
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,

@@ -6,6 +6,7 @@
 mod cache;
 mod call;
 mod clauses;
+mod cold_tier;
 mod context;
 mod ddl;
 mod dml;

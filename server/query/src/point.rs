@@ -12,14 +12,14 @@ use kalam_model::{Row, RowKey, Scope, TableKind};
 use kalam_sql::ast::{self, GroupByExpr, SelectFlavor, SetExpr, TableFactor};
 use kalam_sql::statement::TableRef;
 use kalam_sql::{ColumnScope, Effort, EvalContext, Expr, Limit, PointFilter, RowValues};
-use kalam_store::{Slice, key};
+use kalam_store::{Lookup, Slice, SliceReader, key};
 
 use crate::cache::Prepared;
 use crate::call::Call;
 use crate::context::Moment;
 use crate::dml::plan::{Form, Plan};
 use crate::dml::returning::{KnownSeq, Output, mentions_seq};
-use crate::dml::work::{Found, read_row};
+use crate::dml::work::{Found, SliceId, Work};
 use crate::error::Error;
 use crate::result::{self, Answer};
 use crate::visible::folded;
@@ -133,7 +133,7 @@ pub(crate) struct PointRead {
 
 /// Answers a SELECT by key, or of a page in key order; `None` leaves it to the planner, also if the table is missing or
 /// hidden.
-pub(crate) fn select(
+pub(crate) async fn select(
     call: &Call<'_>,
     prepared: &Prepared,
     query: &ast::Query,
@@ -146,19 +146,31 @@ pub(crate) fn select(
         return Ok(None);
     };
     let slice = Slice::new(target.table.def.number, &target.scope);
+    let reader = SliceReader::new(&snapshot, &target.table.layouts, slice, call.now);
     if let Form::Page(page) = &target.plan.form {
-        return page.answer(call, &snapshot, &target.table, &slice);
+        return Box::pin(page.answer(call, &reader)).await;
     }
     let Some(read) = PointRead::new(call, target)? else {
         return Ok(None);
     };
-    read.answer(call, |key| {
-        let found = read_row(&snapshot, &read.table, &slice, key)?;
-        Ok(found.map(|(seq, row)| Found {
-            seq: Some(seq),
-            row,
-        }))
-    })
+    read.answer(call, Source::Stored(&mut Lookup::new(reader)))
+        .await
+}
+
+/// Where the rows of keys are found.
+pub(crate) enum Source<'a> {
+    Stored(&'a mut Lookup),
+    /// With what a transaction has written so far.
+    Pending(&'a mut Work, SliceId),
+}
+
+impl Source<'_> {
+    async fn find(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Option<Found>, Error> {
+        match self {
+            Self::Stored(lookup) => Ok(lookup.by_key(key, upcoming).await?.map(Found::stored)),
+            Self::Pending(work, id) => work.find(*id, key, upcoming).await,
+        }
+    }
 }
 
 impl Target {
@@ -225,18 +237,23 @@ impl PointRead {
         }))
     }
 
-    /// Filters and encodes the rows that `find` gives.
-    pub fn answer(
+    /// Filters and encodes the rows of the keys.
+    pub async fn answer(
         &self,
         call: &Call<'_>,
-        mut find: impl FnMut(&RowKey) -> Result<Option<Found>, Error>,
+        mut source: Source<'_>,
     ) -> Result<Option<Answer>, Error> {
         let Form::Select(select) = &self.plan.form else {
             return Ok(None);
         };
         let mut rows = Rows::new(call, &select.key.rest, &select.output, 256);
-        for key in &self.keys {
-            let Some(found) = find(key)? else { continue };
+        for (index, key) in self.keys.iter().enumerate() {
+            let Some(found) = call
+                .reading(source.find(key, &self.keys[index + 1..]))
+                .await?
+            else {
+                continue;
+            };
             let seq = found.seq_for(select.uses_seq)?;
             if rows.add(&found.row, seq)?.is_none() {
                 return Ok(None);

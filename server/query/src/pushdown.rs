@@ -6,6 +6,7 @@
 //! | comparison of `_seq` with a literal | also narrows the range that is read | rows are stored in `_seq` order |
 //! | `=` or IN with literals on every column of the primary key | also becomes lookups in the key index | at most one live row per key and scope; not for STREAM tables, which have no key index |
 //! | comparison of the first column of the primary key with literals | also becomes a range of the key index | keys are stored in the order of their values; a range of many keys is left to the scan |
+//! | comparisons of columns with literals, IN and IS NULL, joined by AND and OR | also rule out segments and pages | their bounds are known; not for FLOAT and DOUBLE, whose bounds leave NaN out |
 //! | volatile functions | above the scan | must be evaluated once per row that reaches them |
 //! | subqueries, outer references | above the scan | need a plan of their own |
 //!
@@ -15,8 +16,8 @@ use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
 use kalam_link_core::{DataType, SeqId, Value};
-use kalam_model::{RowKey, TableDef};
-use kalam_store::hot::KeyRange;
+use kalam_model::{RowKey, SeqRange, TableDef};
+use kalam_store::KeyRange;
 
 use crate::value;
 
@@ -51,54 +52,43 @@ pub(crate) fn placement(filter: &Expr) -> TableProviderFilterPushDown {
     }
 }
 
-/// Sequence numbers that a scan has to read, both ends included.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SeqRange {
-    pub first: SeqId,
-    pub last: SeqId,
+/// The seqs of which `_seq operator bound` may hold.
+fn allowed_seqs(operator: Operator, bound: i64) -> SeqRange {
+    // Sequence numbers are not negative: bounds below zero let all rows through or none.
+    let at = u64::try_from(bound).ok();
+    let (first, last) = match operator {
+        Operator::Eq => (at, at),
+        Operator::Gt => (at.map(|at| at + 1), Some(u64::MAX)),
+        Operator::GtEq => (at, Some(u64::MAX)),
+        Operator::Lt => (None, at.and_then(|at| at.checked_sub(1))),
+        Operator::LtEq => (None, at),
+        _ => return SeqRange::ALL,
+    };
+    match last {
+        Some(last) => SeqRange::new(SeqId(first.unwrap_or(0)), SeqId(last)),
+        None => SeqRange::new(SeqId(1), SeqId::ZERO),
+    }
 }
 
-impl SeqRange {
-    pub const ALL: Self = Self {
-        first: SeqId::ZERO,
-        last: SeqId(u64::MAX),
+/// Whether the filter only compares columns with literals, so that bounds of the columns can rule it out.
+pub(crate) fn is_for_bounds(filter: &Expr) -> bool {
+    use Operator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
+    let is_other = |expr: &Expr| {
+        Ok(match expr {
+            Expr::BinaryExpr(binary) if matches!(binary.op, And | Or) => false,
+            Expr::BinaryExpr(binary) => !matches!(
+                column_and_literal(binary),
+                Some((_, Eq | NotEq | Lt | LtEq | Gt | GtEq, _))
+            ),
+            Expr::IsNull(inner) | Expr::IsNotNull(inner) | Expr::Not(inner) => {
+                !matches!(**inner, Expr::Column(_))
+            }
+            Expr::InList(list) => list.negated || !matches!(*list.expr, Expr::Column(_)),
+            Expr::Column(_) | Expr::Literal(..) => false,
+            _ => true,
+        })
     };
-
-    pub fn is_empty(self) -> bool {
-        self.first > self.last
-    }
-
-    fn at_least(&mut self, seq: u64) {
-        self.first = self.first.max(SeqId(seq));
-    }
-
-    fn at_most(&mut self, seq: Option<u64>) {
-        match seq {
-            Some(seq) => self.last = self.last.min(SeqId(seq)),
-            None => {
-                *self = Self {
-                    first: SeqId(1),
-                    last: SeqId::ZERO,
-                }
-            }
-        }
-    }
-
-    fn narrow(&mut self, operator: Operator, bound: i64) {
-        // Sequence numbers are not negative: bounds below zero let all rows through or none.
-        let at = u64::try_from(bound).ok();
-        match operator {
-            Operator::Eq => {
-                self.at_least(at.unwrap_or(0));
-                self.at_most(at);
-            }
-            Operator::Gt => self.at_least(at.map_or(0, |at| at.saturating_add(1))),
-            Operator::GtEq => self.at_least(at.unwrap_or(0)),
-            Operator::Lt => self.at_most(at.and_then(|at| at.checked_sub(1))),
-            Operator::LtEq => self.at_most(at),
-            _ => {}
-        }
-    }
+    matches!(filter.exists(is_other), Ok(false))
 }
 
 /// The range of `_seq` outside of which no row passes all `filters`.
@@ -111,15 +101,15 @@ pub(crate) fn seq_range(filters: &[Expr]) -> SeqRange {
                     column_and_literal(comparison)
                     && column == SEQ_COLUMN
                 {
-                    range.narrow(operator, *bound);
+                    range = range.intersection(allowed_seqs(operator, *bound));
                 }
             }
             Expr::Between(between) if !between.negated && is_column(&between.expr, SEQ_COLUMN) => {
                 if let Expr::Literal(ScalarValue::Int64(Some(low)), _) = &*between.low {
-                    range.narrow(Operator::GtEq, *low);
+                    range = range.intersection(allowed_seqs(Operator::GtEq, *low));
                 }
                 if let Expr::Literal(ScalarValue::Int64(Some(high)), _) = &*between.high {
-                    range.narrow(Operator::LtEq, *high);
+                    range = range.intersection(allowed_seqs(Operator::LtEq, *high));
                 }
             }
             _ => {}

@@ -16,7 +16,7 @@ pub(crate) async fn answer(
     statement: &Statement,
 ) -> Result<Answer, Error> {
     if let Statement::Select(query) = statement
-        && let Some(answer) = point::select(call, prepared, query)?
+        && let Some(answer) = point::select(call, prepared, query).await?
     {
         return result::admitted(answer, &call.inner.unsent);
     }
@@ -57,7 +57,7 @@ pub(crate) async fn explain(call: &Call<'_>, statement: &Statement) -> Result<Se
 }
 
 /// Runs a query to its end.
-async fn collect(call: &Call<'_>, selection: Selection) -> Result<Answer, Error> {
+pub(crate) async fn collect(call: &Call<'_>, selection: Selection) -> Result<Answer, Error> {
     let Selection {
         fields, mut stream, ..
     } = selection;

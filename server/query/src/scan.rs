@@ -3,89 +3,59 @@
 //! Rows are decoded column by column, at most [`BATCH_ROWS`] at a time and only as fast as they are asked for. With a
 //! filter, its columns are decoded first and the others only for rows that pass.
 
-mod decode;
-mod hot;
+mod filter;
 mod ranges;
-mod stream;
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use arrow::array::RecordBatch;
 use arrow::compute::SortOptions;
 use arrow::datatypes::SchemaRef;
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::TreeNodeRecursion;
-use datafusion::common::{DFSchema, DataFusionError, Result};
-use datafusion::execution::{RecordBatchStream, SendableRecordBatchStream, TaskContext};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::Expr;
-use datafusion::logical_expr::utils::conjunction;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
     ReplaceChildrenOptions, SortOrderPushdownResult,
 };
-use futures::Stream;
+use futures::{StreamExt as _, stream};
 use kalam_engine::Table;
-use kalam_model::{RowKey, Scope, TableDef, TableKind, Timestamp};
-use kalam_store::hot::{Direction, KeyRange};
-use kalam_store::{Slice, Snapshot};
+use kalam_model::{SeqRange, TableDef, TableKind};
+use kalam_store::{Batches, Direction, Keys, Slice, SliceReader, Wanted};
 
-use crate::pushdown::{self, SEQ_COLUMN, SeqRange};
+use crate::pushdown::{self, SEQ_COLUMN};
 use crate::table::TableSource;
-use decode::Decoder;
 use ranges::Ranges;
 
 /// Rows of one batch at most.
 pub(crate) const BATCH_ROWS: usize = 8_192;
 
-/// Stored bytes that go into one batch, not counting the last row: keeps batches of large rows small.
-const BATCH_BYTES: usize = 4 << 20;
-
 /// What is read, and which of it passes.
 pub(crate) struct Scan {
     table: Arc<Table>,
-    scope: Scope,
-    snapshot: Snapshot,
-    now: Timestamp,
-    schema: SchemaRef,
-    /// Positions in the table; the position after the last column is `_seq`.
-    projection: Vec<usize>,
-    filter: Option<Filter>,
+    reader: SliceReader,
+    wanted: Arc<Wanted>,
     range: SeqRange,
-    keys: Keys,
-}
-
-/// Which rows are read, by their keys.
-enum Keys {
-    All,
-    /// Those of these keys.
-    Named(Vec<RowKey>),
-    Range(KeyRange),
-}
-
-impl Keys {
-    fn new(filters: &[Expr], table: &TableDef) -> Self {
-        // STREAM tables have no key index.
-        if table.kind == TableKind::Stream {
-            return Self::All;
-        }
-        if let Some(keys) = pushdown::keys(filters, table) {
-            return Self::Named(keys);
-        }
-        pushdown::key_range(filters, table).map_or(Self::All, Self::Range)
-    }
-}
-
-/// A condition, and the columns that it needs.
-struct Filter {
-    condition: Arc<dyn PhysicalExpr>,
     schema: SchemaRef,
-    columns: Vec<usize>,
+    condition: Option<Arc<dyn PhysicalExpr>>,
+}
+
+fn keys_of(filters: &[Expr], table: &TableDef) -> Keys {
+    // STREAM tables have no key index.
+    if table.kind == TableKind::Stream {
+        return Keys::All;
+    }
+    if let Some(keys) = pushdown::keys(filters, table) {
+        return Keys::Named(keys);
+    }
+    pushdown::key_range(filters, table).map_or(Keys::All, Keys::Range)
 }
 
 impl Scan {
@@ -97,47 +67,25 @@ impl Scan {
     ) -> Result<Self> {
         use datafusion::catalog::TableProvider as _;
         let whole = source.schema();
+        let table = Arc::clone(&source.table);
+        let (filter, condition) = filter::compile(&whole, state, filters)?.unzip();
+        let slice = Slice::new(table.def.number, &source.scope);
         Ok(Self {
             schema: Arc::new(whole.project(&projection)?),
-            filter: Filter::new(&whole, state, filters)?,
             range: pushdown::seq_range(filters),
-            keys: Keys::new(filters, &source.table.def),
-            table: Arc::clone(&source.table),
-            scope: source.scope.clone(),
-            snapshot: source.snapshot.clone(),
-            now: source.now,
-            projection,
+            wanted: Arc::new(Wanted {
+                columns: projection,
+                keys: keys_of(filters, &table.def),
+                filter,
+            }),
+            reader: SliceReader::new(&source.snapshot, &table.layouts, slice, source.now),
+            table,
+            condition,
         })
-    }
-
-    fn slice(&self) -> Slice {
-        Slice::new(self.table.def.number, &self.scope)
     }
 
     fn seq_index(&self) -> Option<usize> {
         self.schema.index_of(SEQ_COLUMN).ok()
-    }
-}
-
-impl Filter {
-    fn new(whole: &SchemaRef, state: &dyn Session, filters: &[Expr]) -> Result<Option<Self>> {
-        let Some(condition) = conjunction(filters.iter().cloned()) else {
-            return Ok(None);
-        };
-        let mut columns = Vec::new();
-        for column in condition.column_refs() {
-            columns.push(whole.index_of(&column.name)?);
-        }
-        columns.sort_unstable();
-        columns.dedup();
-        let schema = Arc::new(whole.project(&columns)?);
-        let condition =
-            state.create_physical_expr(condition, &DFSchema::try_from(Arc::clone(&schema))?)?;
-        Ok(Some(Self {
-            condition,
-            schema,
-            columns,
-        }))
     }
 }
 
@@ -164,11 +112,11 @@ impl TableScan {
     pub fn in_partitions(&self, count: usize) -> Result<Option<Self>> {
         let scan = &self.scan;
         let is_whole_range =
-            matches!(scan.keys, Keys::All) && scan.table.def.kind != TableKind::Stream;
+            matches!(scan.wanted.keys, Keys::All) && scan.table.def.kind != TableKind::Stream;
         if !is_whole_range || self.partitions > 1 || self.limit.is_some() {
             return Ok(None);
         }
-        Ranges::parted(&scan.snapshot, &scan.slice(), scan.range, count)
+        Ranges::parted(&scan.reader, &scan.wanted, scan.range, count)
             .map_err(external)?
             .map(|ranges| Self::planned(Arc::clone(scan), ranges, count, None, self.direction))
             .transpose()
@@ -246,10 +194,10 @@ impl DisplayAs for TableScan {
             scan.table.def.id,
             columns.join(", ")
         )?;
-        if let Some(filter) = &scan.filter {
-            write!(f, ", filter={}", filter.condition)?;
+        if let Some(condition) = &scan.condition {
+            write!(f, ", filter={condition}")?;
         }
-        match &scan.keys {
+        match &scan.wanted.keys {
             Keys::Named(keys) => write!(f, ", keys={}", keys.len())?,
             Keys::Range(_) => f.write_str(", keys=range")?,
             Keys::All if scan.range != SeqRange::ALL => {
@@ -287,8 +235,8 @@ impl ExecutionPlan for TableScan {
         &self,
         f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
     ) -> Result<TreeNodeRecursion> {
-        match &self.scan.filter {
-            Some(filter) => f(&filter.condition),
+        match &self.scan.condition {
+            Some(condition) => f(condition),
             None => Ok(TreeNodeRecursion::Continue),
         }
     }
@@ -356,11 +304,24 @@ impl ExecutionPlan for TableScan {
         } else {
             self.ranges.anew()
         };
-        Ok(Box::pin(Batches {
-            reader: Reader::new(Arc::clone(&self.scan), ranges, self.direction, self.limit),
+        let reading = Partition {
+            scan: Arc::clone(&self.scan),
+            direction: self.direction,
+            ranges,
+            batches: None,
             batch_rows: task.session_config().batch_size(),
-            metrics: BaselineMetrics::new(&self.metrics, partition),
-        }))
+            left: self.limit.unwrap_or(usize::MAX),
+        };
+        let mut batches = stream::try_unfold(reading, Partition::next).boxed().fuse();
+        let metrics = BaselineMetrics::new(&self.metrics, partition);
+        let measured = stream::poll_fn(move |context| {
+            let _timer = metrics.elapsed_compute().timer();
+            metrics.record_poll(batches.poll_next_unpin(context))
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            self.schema(),
+            measured,
+        )))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
@@ -369,124 +330,55 @@ impl ExecutionPlan for TableScan {
 }
 
 fn external(error: kalam_store::Error) -> DataFusionError {
-    DataFusionError::External(Box::new(crate::Error::Store(error)))
-}
-
-/// Stored rows in order.
-enum Rows {
-    Hot(hot::Rows),
-    Stream(stream::Rows),
-}
-
-impl Rows {
-    fn new(scan: &Scan, range: SeqRange, direction: Direction) -> Result<Self, kalam_store::Error> {
-        let (snapshot, slice) = (&scan.snapshot, scan.slice());
-        if scan.table.def.kind == TableKind::Stream {
-            let floor = kalam_store::stream::floor_of(&scan.table.def.options, scan.now);
-            let rows = stream::Rows::new(snapshot, &slice, floor, range, direction)?;
-            return Ok(Self::Stream(rows));
-        }
-        Ok(Self::Hot(match &scan.keys {
-            Keys::Named(keys) => hot::Rows::of_keys(snapshot, &slice, keys, range, direction)?,
-            Keys::Range(keys) => hot::Rows::of_key_range(snapshot, &slice, keys, range, direction)?,
-            Keys::All => hot::Rows::of_range(snapshot, &slice, range, direction),
-        }))
-    }
-
-    fn next(&mut self) -> Result<Option<(kalam_model::SeqId, &[u8])>, kalam_store::Error> {
-        match self {
-            Self::Hot(rows) => rows.next(),
-            Self::Stream(rows) => rows.next(),
-        }
+    match error {
+        kalam_store::Error::Filter(error) => error
+            .downcast()
+            .map_or_else(DataFusionError::External, |own| *own),
+        error => DataFusionError::External(Box::new(crate::Error::Store(error))),
     }
 }
 
 /// A scan of one partition under way.
-struct Reader {
+struct Partition {
     scan: Arc<Scan>,
     direction: Direction,
     ranges: Ranges,
     /// Of the range that was taken last.
-    rows: Option<Rows>,
+    batches: Option<Batches>,
+    batch_rows: usize,
     /// Rows that may still be given.
     left: usize,
-    ended: bool,
 }
 
-impl Reader {
-    fn new(scan: Arc<Scan>, ranges: Ranges, direction: Direction, limit: Option<usize>) -> Self {
-        Self {
-            scan,
-            direction,
-            ranges,
-            rows: None,
-            left: limit.unwrap_or(usize::MAX),
-            ended: false,
-        }
-    }
-
-    /// The next rows that pass, possibly none; `None` at the end.
-    fn next_batch(&mut self, batch_rows: usize) -> Result<Option<RecordBatch>> {
-        if self.ended || self.left == 0 {
-            return Ok(None);
-        }
-        let scan = Arc::clone(&self.scan);
-        let rows_max = if scan.filter.is_none() {
-            self.left.min(batch_rows)
-        } else {
-            batch_rows
-        };
-        let mut decoder = Decoder::new(&scan, rows_max);
-        let mut bytes = 0;
-        while decoder.rows() < rows_max && bytes < BATCH_BYTES {
-            let row = self.rows.as_mut().map_or(Ok(None), Rows::next);
-            let Some((seq, row)) = row.map_err(external)? else {
+impl Partition {
+    /// The next rows that pass; `None` at the end.
+    async fn next(mut self) -> Result<Option<(RecordBatch, Self)>> {
+        while self.left > 0 {
+            let Some(batches) = &mut self.batches else {
                 let Some(range) = self.ranges.take(self.direction) else {
-                    self.ended = true;
                     break;
                 };
-                let rows = Rows::new(&scan, range, self.direction);
-                self.rows = Some(rows.map_err(external)?);
+                let batches =
+                    self.scan
+                        .reader
+                        .batches(Arc::clone(&self.scan.wanted), range, self.direction);
+                self.batches = Some(batches.map_err(external)?);
                 continue;
             };
-            bytes += row.len();
-            decoder.push(seq, row).map_err(external)?;
+            match batches
+                .next(self.batch_rows, self.left)
+                .await
+                .map_err(external)?
+            {
+                None => self.batches = None,
+                // Lets others run, and a cancelled query end, while a filter passes nothing.
+                Some(columns) if columns.rows == 0 => kalam_segment::give_way().await,
+                Some(columns) => {
+                    self.left -= columns.rows;
+                    return Ok(Some((filter::batch(&self.scan.schema, columns)?, self)));
+                }
+            }
         }
-        let batch = decoder.finish(self.left)?;
-        self.left -= batch.num_rows();
-        Ok(Some(batch))
-    }
-}
-
-struct Batches {
-    reader: Reader,
-    batch_rows: usize,
-    metrics: BaselineMetrics,
-}
-
-impl Stream for Batches {
-    type Item = Result<RecordBatch>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let started = self.metrics.elapsed_compute().clone();
-        let batch_rows = self.batch_rows;
-        let timer = started.timer();
-        let next = self.reader.next_batch(batch_rows).transpose();
-        timer.done();
-        if let Some(Ok(batch)) = &next
-            && batch.num_rows() == 0
-            && !self.reader.ended
-        {
-            // Lets others run, and a cancelled query end, while a filter passes nothing.
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        self.metrics.record_poll(Poll::Ready(next))
-    }
-}
-
-impl RecordBatchStream for Batches {
-    fn schema(&self) -> SchemaRef {
-        Arc::clone(&self.reader.scan.schema)
+        Ok(None)
     }
 }

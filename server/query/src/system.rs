@@ -6,7 +6,9 @@ mod audit_log;
 mod columns;
 mod datatypes;
 mod information_schema;
+mod jobs;
 pub(crate) mod live;
+pub(crate) mod manifest;
 mod namespaces;
 mod pages;
 pub(crate) mod served;
@@ -24,7 +26,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::name::RESERVED_NAMESPACES;
-use kalam_model::{Caller, Timestamp};
+use kalam_model::{Caller, Role, Timestamp};
 
 use crate::error::Error;
 use crate::names::World;
@@ -53,15 +55,17 @@ enum Rows {
 const OF_EVERYBODY: [&str; 3] = ["live", "live_queries", "sessions"];
 
 /// Every table that the server fills, in order of name.
-const TABLES: [ServerTable; 17] = [
+const TABLES: [ServerTable; 19] = [
     information_schema::COLUMNS,
     information_schema::SCHEMATA,
     information_schema::TABLES,
     audit_log::TABLE,
     columns::TABLE,
     datatypes::TABLE,
+    jobs::TABLE,
     live::TABLE,
     live::QUERIES,
+    manifest::TABLE,
     namespaces::TABLE,
     table_schemas::SCHEMAS,
     sessions::TABLE,
@@ -74,11 +78,12 @@ const TABLES: [ServerTable; 17] = [
 ];
 
 impl ServerTable {
-    /// `system.*` is for administrators; `information_schema` and some tables show everybody what they may see.
+    /// `system.*` is for administrators, `jobs` for services too; `information_schema` and some tables show everybody what they may see.
     fn is_for(&self, caller: &Caller) -> bool {
         self.namespace == INFORMATION_SCHEMA
             || OF_EVERYBODY.contains(&self.name)
             || caller.role.is_admin()
+            || (self.name == jobs::TABLE.name && caller.role == Role::Service)
     }
 
     fn fields(&self) -> Vec<Field> {
@@ -157,7 +162,7 @@ fn text(text: impl Into<String>) -> Value {
     Value::Text(text.into())
 }
 
-fn optional_text(text: Option<impl Into<String>>) -> Value {
+pub(crate) fn optional_text(text: Option<impl Into<String>>) -> Value {
     text.map_or(Value::Null, |text| Value::Text(text.into()))
 }
 
@@ -173,7 +178,7 @@ fn count(number: usize) -> Value {
     Value::BigInt(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn natural(number: u64) -> Value {
+pub(crate) fn natural(number: u64) -> Value {
     Value::BigInt(i64::try_from(number).unwrap_or(i64::MAX))
 }
 

@@ -13,7 +13,7 @@ use crate::ddl;
 use crate::dml::work::{Extent, Work};
 use crate::dml::{self, Draft, Step};
 use crate::error::Error;
-use crate::point::PointRead;
+use crate::point::{PointRead, Source};
 use crate::result::Answer;
 use crate::{read, users, visible};
 
@@ -169,7 +169,7 @@ pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Erro
         && work.has_written(&read.table)
     {
         let id = work.slice(&read.table, &read.scope);
-        if let Some(answer) = read.answer(call, |key| work.find(id, key))? {
+        if let Some(answer) = read.answer(call, Source::Pending(work, id)).await? {
             return Ok(Draft::of_answer(answer));
         }
     }

@@ -8,6 +8,7 @@ use kalam_model::{Action, Caller, Role, UserId};
 use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication, Statement};
 
 use crate::call::Call;
+use crate::ddl::storages;
 use crate::error::Error;
 use crate::result::Answer;
 
@@ -45,6 +46,10 @@ pub(crate) async fn alter(
             UserChange::Role(*role)
         }
         AlterUser::Email(email) => UserChange::Email(Some(email.clone())),
+        AlterUser::Storage(storage) => {
+            storages::require(call, storage)?;
+            UserChange::Storage(storage.clone())
+        }
     };
     call.inner
         .engine
@@ -118,7 +123,7 @@ pub(crate) async fn acting<'s>(
     Ok((Some(acting), statement))
 }
 
-fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> {
+pub(crate) fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> {
     if call.caller.may(Action::Administer) {
         Ok(())
     } else {

@@ -1,18 +1,17 @@
-//! Values to Arrow and back: the only place where the two meet.
+//! Values to Arrow and back, for results and literals.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray as _, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{
-    self as types, DataType as ArrowType, Field as ArrowField, Schema, SchemaRef, TimeUnit,
-};
+use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema, SchemaRef, TimeUnit};
 use datafusion::common::ScalarValue;
-use kalam_link_core::cell::{UuidText, parse_uuid};
+use kalam_link_core::cell::UuidText;
 use kalam_link_core::value::FieldFlag;
 use kalam_link_core::{DataType, Decimal, Field, Value};
 use kalam_model::ColumnDef;
 use kalam_store::arrow_types::{arrow_type, typed_field};
+use kalam_store::arrow_values::cell_reader;
 
 use crate::encode::{self, KEY_KEY};
 use crate::error::Error;
@@ -86,71 +85,12 @@ fn encoded_reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, 
     }))
 }
 
-/// `column` has exactly the Arrow type of `data_type`.
 fn typed_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
-    macro_rules! primitive {
-        ($type:ty, $variant:ident) => {{
-            let array = column.as_primitive::<$type>().clone();
-            Box::new(move |row| Ok(Value::$variant(array.value(row))))
-        }};
-    }
-    match data_type {
-        DataType::Boolean => {
-            let array = column.as_boolean().clone();
-            Box::new(move |row| Ok(Value::Boolean(array.value(row))))
-        }
-        DataType::SmallInt => primitive!(types::Int16Type, SmallInt),
-        DataType::Int => primitive!(types::Int32Type, Int),
-        DataType::BigInt => primitive!(types::Int64Type, BigInt),
-        DataType::Float => primitive!(types::Float32Type, Float),
-        DataType::Double => primitive!(types::Float64Type, Double),
-        DataType::Date => primitive!(types::Date32Type, Date),
-        DataType::Time => primitive!(types::Time64MicrosecondType, Time),
-        DataType::Timestamp => primitive!(types::TimestampMicrosecondType, Timestamp),
-        DataType::DateTime => primitive!(types::TimestampMicrosecondType, DateTime),
-        DataType::Decimal { scale, .. } => {
-            let array = column.as_primitive::<types::Decimal128Type>().clone();
-            Box::new(move |row| {
-                Decimal::new(array.value(row), scale)
-                    .map(Value::Decimal)
-                    .ok_or_else(|| Error::Execution {
-                        message: "decimal out of range".to_owned(),
-                    })
-            })
-        }
-        DataType::Text | DataType::Json | DataType::Uuid => {
-            let array = column.as_string::<i32>().clone();
-            Box::new(move |row| text_value(data_type, array.value(row)))
-        }
-        DataType::Bytes => {
-            let array = column.as_binary::<i32>().clone();
-            Box::new(move |row| Ok(Value::Bytes(array.value(row).to_vec())))
-        }
-        DataType::Embedding(_) => {
-            let array = column.as_fixed_size_list().clone();
-            Box::new(move |row| {
-                let floats = array.value(row);
-                Ok(Value::Embedding(
-                    floats
-                        .as_primitive::<types::Float32Type>()
-                        .values()
-                        .to_vec(),
-                ))
-            })
-        }
-    }
-}
-
-fn text_value(data_type: DataType, text: &str) -> Result<Value, Error> {
-    Ok(match data_type {
-        DataType::Json => Value::Json(text.to_owned()),
-        DataType::Uuid => {
-            let bytes = parse_uuid(text).ok_or_else(|| Error::Execution {
-                message: format!("`{text}` is not a valid UUID"),
-            })?;
-            Value::Uuid(bytes)
-        }
-        _ => Value::Text(text.to_owned()),
+    let read = cell_reader(data_type, column);
+    Box::new(move |row| {
+        read(row).map_err(|error| Error::Execution {
+            message: error.to_string(),
+        })
     })
 }
 

@@ -102,7 +102,7 @@ pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     } else if input.eat("EMAIL") {
         AlterUser::Email(read_email(input)?)
     } else if input.eat("STORAGE") {
-        return unsupported(input, "ALTER USER … SET STORAGE");
+        AlterUser::Storage(crate::storage::id(input)?)
     } else {
         return Err(input.expected("PASSWORD, ROLE, EMAIL or STORAGE"));
     };
@@ -134,10 +134,12 @@ pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
             table: input.table("the name of a table")?,
         })
     } else {
-        let known = ["MANIFEST", "INDEXES", "API KEYS", "STORAGES", "BACKUPS"];
+        let known = ["INDEXES", "API KEYS", "BACKUPS"];
         match known.into_iter().find(|words| input.eat(words)) {
             Some(what) => unsupported(input, &format!("SHOW {what}")),
-            None => Err(input.expected("NAMESPACES, TABLES or STATS FOR TABLE")),
+            None => {
+                Err(input.expected("NAMESPACES, TABLES, STORAGES, MANIFEST or STATS FOR TABLE"))
+            }
         }
     }
 }
@@ -183,21 +185,12 @@ pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement
 
 /// Statements that begin with a word of their own and are not built: `what` names the form.
 pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>> {
-    const FORMS: [&str; 31] = [
-        "STORAGE FLUSH TABLE",
-        "STORAGE FLUSH ALL",
-        "STORAGE COMPACT TABLE",
-        "STORAGE COMPACT ALL",
-        "STORAGE CHECK",
-        "CREATE STORAGE",
-        "ALTER STORAGE",
-        "DROP STORAGE",
+    const FORMS: [&str; 20] = [
         "CREATE INDEX",
         "CREATE UNIQUE INDEX",
         "DROP INDEX",
         "CREATE API KEY",
         "DROP API KEY",
-        "KILL JOB",
         "KILL QUERY",
         "BACKUP DATABASE",
         "RESTORE DATABASE",
@@ -211,9 +204,7 @@ pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>>
         "CLUSTER STEPDOWN",
         "CLUSTER TRIGGER ELECTION",
         "CLUSTER REBALANCE",
-        "SHOW MANIFEST",
         "SHOW INDEXES",
-        "SHOW STORAGES",
         "SHOW BACKUPS",
     ];
     let form = FORMS.into_iter().find(|form| input.is(form))?;

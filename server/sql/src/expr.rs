@@ -76,7 +76,7 @@ impl<'a> RowValues<'a> {
 }
 
 /// Where new ids come from: the only randomness in an expression.
-pub trait IdSource {
+pub trait IdSource: Sync {
     fn snowflake(&self, now: Timestamp) -> i64;
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16];
     /// 26 characters of Crockford's base 32.

@@ -26,6 +26,7 @@ mod predicate;
 mod query;
 mod rounded;
 pub mod statement;
+pub mod storage;
 mod subscribe;
 #[cfg(test)]
 mod testing;

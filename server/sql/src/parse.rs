@@ -228,6 +228,9 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
     if let Some(unbuilt) = admin::unbuilt(input) {
         return unbuilt;
     }
+    if let Some(statement) = crate::storage::statement(input)? {
+        return Ok(Statement::Storage(Box::new(statement)));
+    }
     let first = input.word(0).unwrap_or_default();
     match first.as_str() {
         "SELECT" | "WITH" | "VALUES" => checked_query(input).map(Statement::Select),

@@ -6,6 +6,7 @@ use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};
 use sqlparser::ast;
 
+use crate::storage::StorageStatement;
 use crate::subscribe::Subscription;
 
 /// A table, view or index as written: the namespace may be left to the request. Unquoted names are folded to lower case.
@@ -92,6 +93,9 @@ pub enum Statement {
     ShowStats {
         table: TableRef,
     },
+
+    /// Storages, segments and jobs.
+    Storage(Box<StorageStatement>),
 
     // Users.
     CreateUser(CreateUser),
@@ -294,6 +298,7 @@ pub enum AlterUser {
     Password(String),
     Role(Role),
     Email(String),
+    Storage(String),
 }
 
 impl std::fmt::Debug for AlterUser {
@@ -301,6 +306,7 @@ impl std::fmt::Debug for AlterUser {
         match self {
             Self::Password(_) => f.write_str("Password(…)"),
             Self::Role(role) => write!(f, "Role({role})"),
+            Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Email(_) => f.write_str("Email(…)"),
         }
     }

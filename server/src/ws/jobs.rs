@@ -167,8 +167,9 @@ async fn load(job: LoadJob, turns: Arc<Turns>) -> Done {
         let _begun = begun;
         let turn = Cell::new(Some(turn));
         let runtime = Handle::current();
-        let pause = || {
+        let pause = |meanwhile: &mut dyn FnMut()| {
             drop(turn.take());
+            meanwhile();
             turn.set(Some(runtime.block_on(permit(&turns.running))));
         };
         job.run_with(&pause, &Timestamp::now)

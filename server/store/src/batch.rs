@@ -5,12 +5,16 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
-use crate::db::{Family, Inner, Reader, Visit};
+use crate::db::{FORMAT_VERSION, Family, Inner, Reader, Visit};
 use crate::error::Error;
-use crate::wal;
+use crate::{meta, wal};
+
+/// Up to so many keys are deleted one by one: with 2,000 deleted ranges in memory, a read takes 30 times as long.
+const SINGLE_DELETES_MAX: usize = 1_024;
 
 /// Whether a commit waits until it is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,6 +149,31 @@ impl Batch {
         Ok(())
     }
 
+    /// Deletes every key of a range, one by one if they are few.
+    pub(crate) fn clear(&mut self, family: Family, range: Range<Vec<u8>>) -> Result<(), Error> {
+        let mut keys = Vec::new();
+        self.scan(family, &range.start..&range.end, &mut |key, _| {
+            keys.push(key.to_vec());
+            Ok(if keys.len() > SINGLE_DELETES_MAX {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            })
+        })?;
+        if keys.len() > SINGLE_DELETES_MAX {
+            self.delete_range(family, keys.swap_remove(0)..range.end);
+        } else {
+            keys.into_iter().for_each(|key| self.delete(family, key));
+        }
+        Ok(())
+    }
+
+    /// From this commit on, servers that know no segments refuse the folder (I11).
+    pub fn use_cold_tier(&mut self) {
+        self.inner.may_have_segments.store(true, Ordering::Release);
+        meta::put_format_version(self, FORMAT_VERSION);
+    }
+
     /// Writes everything at once. An empty batch writes nothing.
     pub fn commit(self, sync: Sync) -> Result<(), Error> {
         if self.is_empty() {
@@ -211,6 +240,10 @@ impl Overlay {
 }
 
 impl Reader for Batch {
+    fn may_have_segments(&self) -> bool {
+        self.inner.may_have_segments.load(Ordering::Acquire)
+    }
+
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         let overlay = &self.overlays[family as usize];
         if let Some(entry) = overlay.entries.get(key) {

@@ -3,9 +3,11 @@
 use std::io;
 use std::ops::{ControlFlow, Range};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use kalam_model::Slot;
+use kalam_model::{SeqId, Slot};
+use kalam_segment::{FileOptions, Files};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DBCompressionType,
     DBWithThreadMode, Env, FlushOptions, InfoLogger, LogLevel, Options, SingleThreaded, properties,
@@ -13,7 +15,7 @@ use rocksdb::{
 
 use crate::batch::{Batch, Sync};
 use crate::error::Error;
-use crate::key;
+use crate::key::{self, Slice};
 use crate::meta::{self, AtRisk};
 use crate::snapshot::Snapshot;
 use crate::synced::SyncedMark;
@@ -22,8 +24,11 @@ use crate::wal::{self, Damage};
 /// Column families are made once, at the start: no lock is needed to find one.
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
-/// The version of the storage format. Rises when an older server could misread the data.
-const FORMAT_VERSION: u32 = 1;
+/// The newest version of the storage format. Rises when an older server could misread the data.
+pub(crate) const FORMAT_VERSION: u32 = 2;
+
+/// A folder has this version, and older servers open it, until it gets its first segment or storage.
+const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 
 /// A column family: one kind of record of all tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -121,6 +126,9 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 
 /// Something that keys can be read from: a [`Batch`] or a [`Snapshot`].
 pub trait Reader {
+    /// False as long as the database has never used the cold tier.
+    fn may_have_segments(&self) -> bool;
+
     /// The value of one key.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error>;
 
@@ -160,9 +168,16 @@ pub(crate) struct Inner {
     cache: Cache,
     /// `None` for a database that is in memory or only read.
     synced: Option<SyncedMark>,
+    files: OnceLock<Files>,
+    /// True before any snapshot has a segment. While it is false, nobody needs to look for one.
+    pub(crate) may_have_segments: AtomicBool,
 }
 
 impl Inner {
+    pub(crate) fn files(&self) -> Result<&Files, Error> {
+        self.files.get().ok_or(Error::NoFiles)
+    }
+
     pub(crate) fn note_synced(&self, sequence: u64) {
         if let Some(synced) = &self.synced {
             synced.raise(sequence);
@@ -259,8 +274,21 @@ impl Store {
                 database,
                 cache,
                 synced,
+                files: OnceLock::new(),
+                may_have_segments: AtomicBool::new(false),
             }),
         }
+    }
+
+    /// Says where segments are. Only the first call counts.
+    #[must_use]
+    pub fn with_files(self, options: FileOptions) -> Self {
+        self.inner.files.get_or_init(|| Files::new(options));
+        self
+    }
+
+    pub fn files(&self) -> Result<&Files, Error> {
+        self.inner.files()
     }
 
     /// A database that is gone when it is closed. For tests.
@@ -274,7 +302,7 @@ impl Store {
         let mut settings = database_options(&options);
         settings.set_env(&env);
         let (database, cache) = open_database(dir, &options, &settings)?;
-        let store = Self::new(database, cache, None);
+        let store = Self::new(database, cache, None).with_files(FileOptions::default());
         store.check_format(dir)?;
         Ok(store)
     }
@@ -293,10 +321,15 @@ impl Store {
             Some(version) if version > FORMAT_VERSION => Err(Error::NewerVersion {
                 path: dir.to_owned(),
             }),
-            Some(_) => Ok(()),
+            Some(version) => {
+                self.inner
+                    .may_have_segments
+                    .store(version > FORMAT_WITHOUT_SEGMENTS, Ordering::Release);
+                Ok(())
+            }
             None => {
                 let mut batch = self.batch();
-                meta::put_format_version(&mut batch, FORMAT_VERSION);
+                meta::put_format_version(&mut batch, FORMAT_WITHOUT_SEGMENTS);
                 batch.commit(Sync::Yes)
             }
         }
@@ -350,6 +383,30 @@ impl Store {
                 Some(&range.end),
             );
         }
+    }
+
+    /// Gives the disk back that rows of a slice took before they went cold. Blocks.
+    pub fn compact_rows(&self, slice: &Slice, until: SeqId) {
+        let (family, end) = (self.inner.family(Family::Rows), slice.seq_key(until));
+        self.inner
+            .database
+            .compact_range_cf(family, Some(slice.prefix()), Some(end));
+    }
+
+    /// RocksDB's number of the newest commit.
+    pub(crate) fn sequence(&self) -> u64 {
+        self.inner.database.latest_sequence_number()
+    }
+
+    /// Whether somebody still reads a state from before that number.
+    pub(crate) fn has_snapshot_before(&self, sequence: u64) -> Result<bool, Error> {
+        let oldest = self
+            .inner
+            .database
+            .property_int_value("rocksdb.oldest-snapshot-sequence");
+        Ok(oldest
+            .map_err(Error::Read)?
+            .is_some_and(|oldest| (1..sequence).contains(&oldest)))
     }
 
     #[must_use]
@@ -504,7 +561,7 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     settings
 }
 
-fn folder_error(dir: &Path, source: io::Error) -> Error {
+pub(crate) fn folder_error(dir: &Path, source: io::Error) -> Error {
     Error::Folder {
         path: dir.to_owned(),
         source,

@@ -46,6 +46,28 @@ pub enum Error {
         path.display()
     )]
     Incomplete { path: PathBuf },
+    #[error(
+        "{} has segments, but the database beside it is gone; bring back the folder `db`, or start with --recover, which \
+         keeps the rows that were flushed",
+        path.display()
+    )]
+    DatabaseLost { path: PathBuf },
+    #[error("{} cannot be recovered: {reason}; bring it back from a copy, or move it away to give up its rows", path.display())]
+    Unrecoverable { path: PathBuf, reason: String },
+    #[error(
+        "{} and {} are of tables that never were in one database: one was dropped, or left behind when a backup was restored; \
+         move the folders of that one away",
+        manifests[0].display(),
+        manifests[1].display()
+    )]
+    RivalTables { manifests: [PathBuf; 2] },
+    #[error(transparent)]
+    Files(#[from] kalam_segment::Error),
+    #[error("the store was not told where its segments are")]
+    NoFiles,
+    /// What the filter of a scan said, for whoever made the filter.
+    #[error("a filter failed")]
+    Filter(#[source] crate::slice::FilterError),
     #[error("reading from storage failed")]
     Read(#[source] rocksdb::Error),
     #[error("writing to storage failed")]
@@ -82,14 +104,20 @@ impl Error {
                 rocksdb::ErrorKind::Corruption => ErrorCode::DataCorrupt,
                 _ => ErrorCode::StorageUnavailable,
             },
+            Self::Files(error) => error.code(),
             Self::DiskFull(_) => ErrorCode::DiskFull,
             Self::DamagedLog { .. }
             | Self::MissingLog { .. }
             | Self::ShortLog { .. }
             | Self::Incomplete { .. }
+            | Self::DatabaseLost { .. }
+            | Self::Unrecoverable { .. }
+            | Self::RivalTables { .. }
             | Self::Corrupt { .. }
             | Self::UnknownSchema { .. } => ErrorCode::DataCorrupt,
-            Self::RowMismatch { .. } | Self::RowLength { .. } => ErrorCode::InternalError,
+            Self::NoFiles | Self::Filter(_) | Self::RowMismatch { .. } | Self::RowLength { .. } => {
+                ErrorCode::InternalError
+            }
             Self::RowTooLarge => ErrorCode::StatementTooLarge,
         }
     }

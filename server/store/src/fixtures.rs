@@ -20,13 +20,14 @@ use crate::layout::Layouts;
 use crate::testing::{column, commit, table};
 use crate::{hot, meta, requests, row_codec, stream};
 
+mod cold;
 mod commands;
 
 type Lines = BTreeMap<String, Vec<u8>>;
 
 fn path(file: &str) -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo says where the package is"))
-        .join("fixtures/v1")
+        .join("fixtures")
         .join(file)
 }
 
@@ -148,7 +149,7 @@ fn i11_rows_of_the_first_release_are_readable() {
             row_codec::encode(&new, &altered).unwrap(),
         ),
     ]);
-    let lines = committed("rows.txt", &written);
+    let lines = committed("v1/rows.txt", &written);
     assert_eq!(row_codec::decode(&old, &lines["full"]).unwrap(), full);
     assert_eq!(row_codec::decode(&old, &lines["nulls"]).unwrap(), nulls);
     assert_eq!(row_codec::decode(&new, &lines["full"]).unwrap(), altered);
@@ -164,7 +165,7 @@ fn i11_primary_keys_of_the_first_release_are_readable() {
         .into_iter()
         .map(|(name, _, value)| (name.to_owned(), key::encode_key(&[&value]).unwrap().0))
         .collect();
-    let lines = committed("primary_keys.txt", &written);
+    let lines = committed("v1/primary_keys.txt", &written);
     for (name, data_type, value) in samples() {
         let decoded = key::decode_key(&RowKey(lines[name].clone()), &[data_type]).unwrap();
         assert_eq!(decoded, [value], "{name}");
@@ -223,7 +224,7 @@ fn i11_families_of_the_first_release_are_laid_out_the_same() {
         snapshot.scan(family, &[]..&[0xff], &mut visit).unwrap();
     }
     assert_eq!(written.len(), 2 + 2 + 2 + 2 + 2 + 7);
-    committed("families.txt", &written);
+    committed("v1/families.txt", &written);
 }
 
 fn check_record<V>(lines: &Lines, name: &str, expected: &V)
@@ -332,7 +333,7 @@ fn i11_records_of_the_first_release_are_readable() {
     ]
     .map(|(name, bytes)| (name.to_owned(), bytes))
     .into();
-    let lines = committed("records.txt", &written);
+    let lines = committed("v1/records.txt", &written);
     check_record(&lines, "namespace", &namespace);
     check_record(&lines, "table", &table);
     check_record(&lines, "view", &view);

@@ -3,7 +3,7 @@
 use std::ops::{Bound, ControlFlow, Deref, RangeBounds};
 
 use kalam_link_core::SeqId;
-use kalam_model::{RowKey, SLOTS, Scope, Slot, TableNumber};
+use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
 
 use crate::batch::Batch;
 use crate::db::{Family, Reader};
@@ -132,6 +132,30 @@ pub fn seqs_of_keys(
     Ok((seqs.len() <= limit).then_some(seqs))
 }
 
+/// Keys of a range whose rows have one of these seqs, at most `limit`, in order.
+pub fn keys_of_seqs(
+    reader: &impl Reader,
+    slice: &Slice,
+    range: &KeyRange,
+    seqs: SeqRange,
+    limit: usize,
+) -> Result<Vec<(RowKey, SeqId)>, Error> {
+    let (from, to) = range.of_slice(slice);
+    let mut found = Vec::new();
+    reader.scan(Family::Keys, &from..&to, &mut |key, value| {
+        let seq = decode_seq(value)?;
+        if seqs.contains(seq) {
+            found.push((RowKey(key[slice.prefix().len()..].to_vec()), seq));
+        }
+        Ok(if found.len() < limit {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        })
+    })?;
+    Ok(found)
+}
+
 /// The bytes of a live row.
 pub fn get(reader: &impl Reader, slice: &Slice, seq: SeqId) -> Result<Option<Vec<u8>>, Error> {
     reader.get(Family::Rows, &slice.seq_key(seq))
@@ -167,6 +191,11 @@ fn put(batch: &mut Batch, slice: &Slice, seq: SeqId, index_key: Vec<u8>, row: Ve
     batch.put(Family::Keys, index_key, encode_seq(seq));
 }
 
+/// Makes a key lead to a row of a segment.
+pub(crate) fn put_key(batch: &mut Batch, slice: &Slice, key: &RowKey, seq: SeqId) {
+    batch.put(Family::Keys, slice.index_key(key), encode_seq(seq));
+}
+
 /// Adds a row if its key is free; says whether it was.
 pub fn insert_new(
     batch: &mut Batch,
@@ -183,7 +212,7 @@ pub fn insert_new(
     Ok(is_free)
 }
 
-/// Puts a new version in the place of a hot one of the same key.
+/// Puts a new version in the place of one of the same key.
 pub fn replace(
     batch: &mut Batch,
     slice: &Slice,
@@ -196,7 +225,7 @@ pub fn replace(
     insert(batch, slice, seq, key, row);
 }
 
-/// Removes a hot row and leaves a tombstone.
+/// Removes a row and leaves a tombstone.
 pub fn remove(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqId, key: &RowKey) {
     batch.delete(Family::Rows, slice.seq_key(old_seq));
     batch.delete(Family::Keys, slice.index_key(key));
@@ -497,7 +526,7 @@ impl Iterator for KeyScan {
 }
 
 /// First key, and the key after the last one.
-fn seq_bounds(slice: &Slice, seqs: impl RangeBounds<SeqId>) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn seq_bounds(slice: &Slice, seqs: impl RangeBounds<SeqId>) -> (Vec<u8>, Vec<u8>) {
     let end = || key::prefix_end(slice.prefix());
     let after = |seq: SeqId| {
         seq.0

@@ -16,7 +16,7 @@
 use std::ops::Range;
 
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
-use kalam_model::{RowKey, Scope, Slot, TableNumber, Timestamp, slot_of};
+use kalam_model::{RowKey, Scope, SliceFolder, Slot, TableNumber, Timestamp, slot_of};
 
 use crate::error::Error;
 
@@ -60,6 +60,12 @@ impl Slice {
             table,
             prefix,
         }
+    }
+
+    /// Whose the folder is.
+    #[must_use]
+    pub fn of(folder: &SliceFolder) -> Self {
+        Self::new(folder.table, &folder.scope)
     }
 
     #[must_use]

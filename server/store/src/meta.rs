@@ -7,16 +7,18 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
-    AuditRecord, GroupId, Namespace, NamespaceDef, RecordError, RefreshFamily, TableDef, TableId,
-    TableNumber, Timestamp, UserRecord, ViewDef, record,
+    AuditRecord, Begun, FileWork, GroupId, Namespace, NamespaceDef, Place, RecordError,
+    RefreshFamily, Segment, SliceFolder, StorageDef, TableDef, TableId, TableNumber, Timestamp,
+    UserRecord, ViewDef, record,
 };
+use kalam_segment::lease;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::batch::Batch;
 use crate::db::{Family, Reader};
 use crate::error::Error;
-use crate::key;
+use crate::key::{self, Slice};
 
 const FORMAT: Space<Whole, u32> = Space::new(1, "format version");
 
@@ -53,6 +55,24 @@ pub const TABLE_FLOORS: Space<(GroupId, TableNumber), TableFloors> =
 /// Numbers that a group has left out, newest last (I6).
 pub const GAPS: Space<GroupId, Vec<Gap>> = Space::new(16, "gaps");
 
+/// The segments of each slice, by the seq of their last row.
+pub(crate) const SEGMENTS: Space<(Slice, SeqId), Segment> = Space::new(17, "segment");
+/// Rows that were updated or deleted after their segment was begun, by its name and their seq.
+pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), Dead> = Space::new(18, "dead row");
+/// The segment of a slice that is being made.
+pub const BEGUN: Space<Slice, Begun> = Space::new(19, "begun segment");
+/// What is to be done to files, with the position at which it was asked for. So work that is asked for again while it is
+/// being done has a key of its own, and stays.
+pub const FILE_WORK: Space<(FileWork, SeqId), (FileWork, SeqId)> = Space::new(20, "file work");
+/// Storages by id.
+pub const STORAGES: Space<str, StorageDef> = Space::new(21, "storage");
+/// Whose each folder is, from its first segment until it is empty.
+pub const FOLDERS: Space<Place, SliceFolder> = Space::new(22, "folder");
+/// Files that wait for their removal, oldest first.
+pub const REPLACED: Space<(Timestamp, SeqId), Replaced> = Space::new(23, "replaced file");
+/// What this database last wrote into the lease of each storage.
+pub const LEASES: Space<str, lease::Numbers> = Space::new(24, "lease");
+
 /// Name in [`COUNTERS`] of the next table number.
 pub const TABLE_COUNTER: &str = "table";
 /// Name in [`COUNTERS`] of the next number of an audit record.
@@ -84,6 +104,23 @@ pub struct TableFloors {
     pub tombstones: SeqId,
     /// The table got its current schema here.
     pub schema: SeqId,
+}
+
+/// The key says all; fields can be added.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Dead {}
+
+/// A file that no segment names any more.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    pub name: SeqId,
+    /// Where it lay before.
+    pub place: Place,
+    /// Whose rows it has.
+    pub user: Option<UserId>,
+    pub at: Timestamp,
+    /// Snapshots before this number of RocksDB may list it.
+    pub sequence: u64,
 }
 
 /// All records of one kind.
@@ -195,7 +232,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         Ok(())
     }
 
-    fn key(&self, key: &(impl MetaKey + ?Sized)) -> Vec<u8> {
+    pub(crate) fn key(&self, key: &(impl MetaKey + ?Sized)) -> Vec<u8> {
         let mut bytes = vec![self.tag];
         key.push_to(&mut bytes);
         bytes
@@ -336,6 +373,55 @@ impl MetaKey for GroupId {
 
 impl PrefixOf<(GroupId, TableNumber, u32)> for GroupId {}
 impl PrefixOf<(GroupId, TableNumber, u32)> for (GroupId, TableNumber) {}
+
+impl MetaKey for SeqId {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.0.push_to(bytes);
+    }
+}
+
+impl MetaKey for Slice {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        bytes.extend_from_slice(self.prefix());
+    }
+}
+
+impl MetaKey for Place {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        (self.storage.as_str(), self.folder.as_str()).push_to(bytes);
+    }
+}
+
+impl MetaKey for FileWork {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        match self {
+            Self::DroppedTable(table) => (0_u32, table).push_to(bytes),
+            Self::Folder(folder) => (WorkOf(&Slice::of(folder)), &folder.place).push_to(bytes),
+            Self::AlteredTable(table) => (1_u32, table).push_to(bytes),
+            Self::PurgedUser(user) => (3_u32, user).push_to(bytes),
+        }
+    }
+}
+
+/// The work on the folders of one slice.
+pub struct WorkOf<'a>(pub &'a Slice);
+
+impl MetaKey for WorkOf<'_> {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        (2_u32, self.0).push_to(bytes);
+    }
+}
+
+impl PrefixOf<(FileWork, SeqId)> for WorkOf<'_> {}
+
+/// The id of a storage.
+impl PrefixOf<Place> for &str {}
+
+impl<T: MetaKey + ?Sized> MetaKey for &T {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        (**self).push_to(bytes);
+    }
+}
 
 impl<A: MetaKey, B: MetaKey> MetaKey for (A, B) {
     fn push_to(&self, bytes: &mut Vec<u8>) {

@@ -21,6 +21,7 @@ use crate::layout::{Cell, Layouts, Place, StoredLayout, widen};
 mod columns;
 
 pub use columns::ColumnBuilders;
+pub(crate) use columns::repeated;
 
 /// First byte of every row.
 const VERSION: u8 = 1;

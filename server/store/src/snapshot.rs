@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
+use kalam_segment::Files;
 use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 
 use crate::db::{Database, Family, Inner, Reader, Visit};
@@ -39,6 +41,10 @@ impl Snapshot {
         }
     }
 
+    pub(crate) fn files(&self) -> Result<&Files, Error> {
+        self.pinned.inner.files()
+    }
+
     /// The values of several keys, in the order of the keys. They are searched for together, which costs less.
     pub(crate) fn get_many(
         &self,
@@ -56,7 +62,17 @@ impl Snapshot {
 
     /// A cursor over the keys of a range. It stands nowhere until it is sent somewhere.
     pub(crate) fn cursor(&self, family: Family, range: Range<&[u8]>) -> Cursor {
+        self.cursor_with(ReadOptions::default(), family, range)
+    }
+
+    /// The same for what nobody will read again soon: it stays out of the cache.
+    pub(crate) fn uncached_cursor(&self, family: Family, range: Range<&[u8]>) -> Cursor {
         let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        self.cursor_with(options, family, range)
+    }
+
+    fn cursor_with(&self, mut options: ReadOptions, family: Family, range: Range<&[u8]>) -> Cursor {
         options.set_iterate_lower_bound(range.start);
         options.set_iterate_upper_bound(range.end);
         let family = self.pinned.inner.family(family);
@@ -77,6 +93,10 @@ impl Snapshot {
 }
 
 impl Reader for Snapshot {
+    fn may_have_segments(&self) -> bool {
+        self.pinned.inner.may_have_segments.load(Ordering::Acquire)
+    }
+
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
         self.read(family, key, |value| Ok(value.to_vec()))
     }

@@ -203,23 +203,10 @@ const SUPPORTED: &[&str] = &[
     "SYSTEM . DATATYPES",
     "INFORMATION_SCHEMA . TABLES",
     "INFORMATION_SCHEMA . COLUMNS",
-];
-
-/// Forms that work on what no record can make, such as an open socket: they are recorded with it missing.
-const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[("KILL LIVE QUERY _", ErrorCode::NotFound)];
-
-/// Forms of the language that are answered with `UNSUPPORTED`.
-const UNSUPPORTED: &[&str] = &[
-    "CREATE INDEX _ ON _ ( _ )",
-    "CREATE UNIQUE INDEX IF NOT EXISTS _ ON _ ( _ )",
-    "DROP INDEX IF EXISTS _",
-    "SHOW INDEXES FOR TABLE _",
+    // The cold tier.
     "SHOW MANIFEST",
     "SHOW MANIFEST FOR TABLE _",
     "ALTER USER _ SET STORAGE _",
-    "CREATE API KEY _ FOR _ EXPIRES _",
-    "DROP API KEY _",
-    "SHOW API KEYS",
     "CREATE STORAGE _ TYPE 'S3' NAME _ BUCKET _ REGION _ CREDENTIALS _",
     "CREATE STORAGE _ TYPE 'FILESYSTEM' PATH _",
     "ALTER STORAGE _ SET NAME _",
@@ -230,7 +217,27 @@ const UNSUPPORTED: &[&str] = &[
     "STORAGE FLUSH ALL IN NAMESPACE _",
     "STORAGE COMPACT TABLE _",
     "STORAGE COMPACT ALL",
-    "KILL JOB _",
+    "SYSTEM . JOBS",
+    "SYSTEM . MANIFEST",
+];
+
+/// Forms that work on what no record can make, such as an open socket: they are recorded with it missing.
+const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
+    ("KILL LIVE QUERY _", ErrorCode::NotFound),
+    ("KILL JOB _", ErrorCode::NotFound),
+    ("ALTER STORAGE _ TAKE LEASE", ErrorCode::NotFound),
+    ("STORAGE DISCARD _ FILE _", ErrorCode::NotFound),
+];
+
+/// Forms of the language that are answered with `UNSUPPORTED`.
+const UNSUPPORTED: &[&str] = &[
+    "CREATE INDEX _ ON _ ( _ )",
+    "CREATE UNIQUE INDEX IF NOT EXISTS _ ON _ ( _ )",
+    "DROP INDEX IF EXISTS _",
+    "SHOW INDEXES FOR TABLE _",
+    "CREATE API KEY _ FOR _ EXPIRES _",
+    "DROP API KEY _",
+    "SHOW API KEYS",
     "KILL QUERY _",
     "BACKUP DATABASE TO _",
     "RESTORE DATABASE FROM _",

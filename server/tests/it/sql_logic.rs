@@ -1,7 +1,7 @@
 //! Runs `tests/sql/**/*.slt` through HTTP against one server. Each file starts in an empty namespace of its own,
 //! `slt_<path>`. `connection NAME` runs the next record as the user NAME, who is made when first named: as service or
 //! dba if the name begins so, else with role user. Without it records run as root. A last line `-- params: […]` gives
-//! parameters. Errors are matched by code.
+//! parameters. Errors are matched by code. Every file runs in each [`Mode`], and must give the same.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -41,15 +41,44 @@ pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
     paths.into_iter().map(read).collect()
 }
 
+/// Where the rows are when a statement meets them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Hot,
+    Flushed,
+    /// Flushed after every other INSERT only, so that updates and deletes meet both kinds and leave dead rows behind.
+    Mixed,
+    Compacted,
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_behaves_as_recorded() {
+    check(Mode::Hot).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i14_sql_behaves_the_same_over_segments() {
+    check(Mode::Flushed).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i14_sql_behaves_the_same_over_hot_cold_and_dead_rows() {
+    check(Mode::Mixed).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i14_sql_behaves_the_same_over_compacted_segments() {
+    check(Mode::Compacted).await;
+}
+
+async fn check(mode: Mode) {
     let node = Arc::new(TestNode::start().await);
     let mut failures = Vec::new();
     for (path, records) in files() {
         let namespace = namespace_of(&path);
         node.sql_ok(ROOT, &format!("CREATE NAMESPACE {namespace}"))
             .await;
-        failures.extend(run_file(&node, &namespace, records).await);
+        failures.extend(run_file(&node, &namespace, records, mode).await);
     }
     assert!(
         failures.is_empty(),
@@ -72,7 +101,12 @@ fn namespace_of(path: &Path) -> String {
 }
 
 /// Runs all records, also after one that fails, and says which did.
-async fn run_file(node: &Arc<TestNode>, namespace: &str, records: Vec<SqlRecord>) -> Vec<String> {
+async fn run_file(
+    node: &Arc<TestNode>,
+    namespace: &str,
+    records: Vec<SqlRecord>,
+    mode: Mode,
+) -> Vec<String> {
     // The runner makes a connection when its name first occurs, without telling the name.
     let user = Arc::new(Mutex::new(ROOT.to_owned()));
     let make = || {
@@ -86,7 +120,17 @@ async fn run_file(node: &Arc<TestNode>, namespace: &str, records: Vec<SqlRecord>
     let mut runner = Runner::new(make);
     runner.with_column_validator(sqllogictest::strict_column_validator);
     let mut failures = Vec::new();
+    let mut inserts = 0;
     for record in records {
+        let is_insert = matches!(&record, Record::Statement { sql, .. } | Record::Query { sql, .. } if sql.contains("INSERT"));
+        inserts += u32::from(is_insert);
+        let afterwards = match mode {
+            _ if !matches!(record, Record::Statement { .. } | Record::Query { .. }) => None,
+            Mode::Hot => None,
+            Mode::Flushed => Some("STORAGE FLUSH ALL"),
+            Mode::Mixed => (is_insert && inserts % 2 == 1).then_some("STORAGE FLUSH ALL"),
+            Mode::Compacted => Some("STORAGE FLUSH ALL; STORAGE COMPACT ALL"),
+        };
         if let Record::Statement { connection, .. } | Record::Query { connection, .. } = &record {
             *user.lock().unwrap() = match connection {
                 Connection::Default => ROOT.to_owned(),
@@ -95,6 +139,10 @@ async fn run_file(node: &Arc<TestNode>, namespace: &str, records: Vec<SqlRecord>
         }
         if let Err(error) = runner.run_async(record).await {
             failures.push(error.to_string());
+        }
+        if let Some(sql) = afterwards {
+            node.sql_ok(ROOT, &sql.replace("ALL", &format!("ALL IN {namespace}")))
+                .await;
         }
     }
     failures

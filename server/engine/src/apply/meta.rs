@@ -3,6 +3,7 @@
 use kalam_model::{Applied, MetaCommand};
 use kalam_store::{Batch, meta};
 
+use super::segment::put_storage;
 use super::user::put_last_seen;
 use super::{Applier, Refusal};
 
@@ -24,6 +25,8 @@ impl Applier {
             M::DropTable { id, number } => self.drop_table(batch, &id, number),
             M::PutView { view, replace } => self.put_view(batch, view, replace),
             M::DropView { id } => self.drop_view(batch, &id),
+            M::PutStorage { storage } => put_storage(batch, &storage),
+            M::DropStorage { id } => self.drop_storage(batch, &id),
             M::CreateUser { user } => self.create_user(batch, &user),
             M::PutUser { user } => self.put_user(batch, &user),
             M::PurgeUser { id, revision, at } => self.purge_user(batch, &id, revision, at),

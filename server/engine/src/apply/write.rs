@@ -1,13 +1,15 @@
 //! Rows. All mutations of a command happen or none; the first that cannot stops it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, Change, ChangeKind, Mutation, Rejection, RequestRecord, Row, RowKey, Scope, SeqId,
-    TableKind, TableNumber, TableWrite, WriteCommand, WriteOutcome,
+    Applied, Begun, Change, ChangeKind, FileWork, Mutation, Rejection, RequestRecord, Row, RowKey,
+    Scope, Segment, SeqId, SeqRange, SliceFolder, TableKind, TableNumber, TableWrite, WriteCommand,
+    WriteOutcome,
 };
 use kalam_store::key::KEY_BYTES_MAX;
-use kalam_store::{Batch, Layouts, Slice, hot, requests, row_codec, stream};
+use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_codec, stream};
 
 use super::{Applier, Refusal};
 
@@ -18,6 +20,22 @@ struct Target<'a> {
     slice: Slice,
     /// Whether subscribers are to learn of its changes. What apply writes does not depend on it (I2).
     watched: bool,
+    /// The segment of the slice that is being made.
+    begun: Option<&'a Begun>,
+    omits_old_rows: bool,
+    /// The segments in which the write has ended rows, by their last seq.
+    touched: BTreeMap<SeqId, Segment>,
+    /// Hot rows that the slice has gained, or more.
+    gained: u64,
+    /// Whether a change cannot be told, for want of its old row.
+    has_untold: bool,
+}
+
+/// What a write means to others once all of its command is applied.
+#[derive(Default)]
+struct Aftermath {
+    folders: Vec<SliceFolder>,
+    untold: Vec<Slice>,
 }
 
 impl Applier {
@@ -35,6 +53,7 @@ impl Applier {
         let mut next = first;
         let mut durable = command.request.is_some();
         let mut streams = Vec::new();
+        let mut aftermath = Aftermath::default();
         for write in command.writes {
             let layouts = self.check_schema(&write)?;
             if layouts.current().kind == TableKind::Stream {
@@ -42,21 +61,7 @@ impl Applier {
             } else {
                 durable = true;
             }
-            let target = Target {
-                layouts: &layouts,
-                number: write.table,
-                slice: Slice::new(write.table, &write.scope),
-                watched: self.watched.contains(&write.table),
-            };
-            for mutation in write.mutations {
-                let kind = apply_mutation(batch, &target, mutation, next, next.0 - first.0)?;
-                if let Some(kind) = kind {
-                    self.effects
-                        .changes
-                        .push(change(&target, &write.scope, next, kind));
-                }
-                next.0 += 1;
-            }
+            next = self.write_slice(batch, write, &layouts, (first, next), &mut aftermath)?;
         }
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
@@ -67,11 +72,69 @@ impl Applier {
         }
         self.last_seq = self.last_seq.max(outcome.last_seq);
         self.durable |= durable;
+        self.effects.untold.extend(aftermath.untold);
+        for folder in aftermath.folders {
+            self.ask_for(batch, FileWork::Folder(folder));
+        }
         Ok(Applied::Written(outcome))
     }
 
-    /// The group's own copy decides, so that every replica does alike. There is no cold tier: the manifest of every slice
-    /// is at version 0 (I10).
+    /// Takes the command's first seq and the next free one; gives the one that is free afterwards.
+    fn write_slice(
+        &mut self,
+        batch: &mut Batch,
+        write: TableWrite,
+        layouts: &Layouts,
+        (first, mut next): (SeqId, SeqId),
+        aftermath: &mut Aftermath,
+    ) -> Result<SeqId, Refusal> {
+        let TableWrite {
+            table,
+            scope,
+            omits_old_rows,
+            mutations,
+            ..
+        } = write;
+        let slice = Slice::new(table, &scope);
+        let mut target = Target {
+            layouts,
+            number: table,
+            watched: self.watched.contains(&table),
+            begun: self.begun.get(&slice),
+            slice,
+            omits_old_rows,
+            touched: BTreeMap::new(),
+            gained: 0,
+            has_untold: false,
+        };
+        for mutation in mutations {
+            if let Some(kind) =
+                apply_mutation(batch, &mut target, mutation, next, next.0 - first.0)?
+            {
+                self.effects
+                    .changes
+                    .push(change(&target, &scope, next, kind));
+            }
+            next.0 += 1;
+        }
+        let folder = |Segment { place, .. }| SliceFolder {
+            table,
+            scope: scope.clone(),
+            place,
+        };
+        aftermath
+            .folders
+            .extend(target.touched.into_values().map(folder));
+        aftermath
+            .untold
+            .extend(target.has_untold.then_some(target.slice));
+        if target.gained > 0 && layouts.current().options.flush_policy.is_some() {
+            self.effects.grown.push(((table, scope), target.gained));
+        }
+        Ok(next)
+    }
+
+    /// The group's own copy decides, so that every replica does alike.
     fn check_schema(&self, write: &TableWrite) -> Result<Arc<Layouts>, Rejection> {
         let table = write.table;
         let layouts = self
@@ -80,9 +143,6 @@ impl Applier {
             .ok_or(Rejection::NoSuchTable { table })?;
         if layouts.current().schema_version != write.schema_version {
             return Err(Rejection::SchemaChanged { table });
-        }
-        if write.manifest_version.is_some_and(|version| version != 0) {
-            return Err(Rejection::Stale);
         }
         Ok(Arc::clone(layouts))
     }
@@ -121,7 +181,7 @@ fn outcome(first: SeqId, next: SeqId) -> WriteOutcome {
 /// Says what changed, if the table is watched.
 fn apply_mutation(
     batch: &mut Batch,
-    target: &Target<'_>,
+    target: &mut Target<'_>,
     mutation: Mutation,
     seq: SeqId,
     index: u64,
@@ -134,12 +194,13 @@ fn apply_mutation(
         }
         Mutation::Insert { row } => {
             target.insert(batch, &row, seq, index)?;
+            target.gained += 1;
             Ok(target.watched.then_some(ChangeKind::Insert { new: row }))
         }
         Mutation::Update { .. } if is_stream => Err(target.malformed()),
-        Mutation::Update { old_seq, row, .. } => target.update(batch, old_seq, row, seq),
+        Mutation::Update { old_seq, old, row } => target.update(batch, old_seq, old, row, seq),
         Mutation::Delete { old_seq, .. } if is_stream => target.remove_event(batch, old_seq, seq),
-        Mutation::Delete { old_seq, .. } => target.delete(batch, old_seq, seq),
+        Mutation::Delete { old_seq, old, key } => target.delete(batch, old_seq, old, key, seq),
     }
 }
 
@@ -167,19 +228,20 @@ impl Target<'_> {
 
     /// The version that is replaced must be the live one of the row's key (I10).
     fn update(
-        &self,
+        &mut self,
         batch: &mut Batch,
         old_seq: SeqId,
+        carried: Option<Row>,
         row: Row,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, Refusal> {
         let key = self.key(&row)?;
-        if hot::live_seq(batch, &self.slice, &key)? != Some(old_seq) {
-            return Err(Rejection::Stale.into());
-        }
+        self.require_live(batch, &key, old_seq)?;
         let bytes = self.encode(&row)?;
-        let old = if self.watched {
-            Some(self.stored(batch, old_seq)?)
+        let old = if self.watched || batch.may_have_segments() {
+            let stored = hot::get(batch, &self.slice, old_seq)?;
+            self.gained += u64::from(stored.is_none());
+            self.end_version(batch, old_seq, stored, carried)?
         } else {
             None
         };
@@ -191,22 +253,80 @@ impl Target<'_> {
         }))
     }
 
-    /// A row is stored under its seq as long as its version is live (I10).
+    /// A hot row is stored under its seq as long as its version is live; of a cold one its key tells (I10).
     fn delete(
-        &self,
+        &mut self,
         batch: &mut Batch,
         old_seq: SeqId,
+        carried: Option<Row>,
+        key: Option<RowKey>,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, Refusal> {
-        let stored = hot::get(batch, &self.slice, old_seq)?.ok_or(Rejection::Stale)?;
-        let key = row_codec::key_of(self.layouts, &stored)?.ok_or_else(|| self.malformed())?;
+        let stored = hot::get(batch, &self.slice, old_seq)?;
+        let key = match &stored {
+            Some(stored) => {
+                row_codec::key_of(self.layouts, stored)?.ok_or_else(|| self.malformed())?
+            }
+            None => {
+                let key = key.ok_or(Rejection::Stale)?;
+                self.require_live(batch, &key, old_seq)?;
+                key
+            }
+        };
+        let old = self.end_version(batch, old_seq, stored, carried)?;
         hot::remove(batch, &self.slice, old_seq, seq, &key);
-        self.removed(old_seq, &stored)
+        Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
     }
 
-    fn stored(&self, batch: &Batch, seq: SeqId) -> Result<Row, Refusal> {
-        let stored = hot::get(batch, &self.slice, seq)?.ok_or(Rejection::Stale)?;
-        Ok(row_codec::decode(self.layouts, &stored)?)
+    fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), Refusal> {
+        if hot::live_seq(batch, &self.slice, key)? == Some(seq) {
+            Ok(())
+        } else {
+            Err(Rejection::Stale.into())
+        }
+    }
+
+    /// Marks a live version as dead in the segment that has it and in the one that will (I14). Gives its row if subscribers
+    /// are to be told: the `stored` one if it is hot, else the one that the command has `carried`.
+    fn end_version(
+        &mut self,
+        batch: &mut Batch,
+        seq: SeqId,
+        stored: Option<Vec<u8>>,
+        carried: Option<Row>,
+    ) -> Result<Option<Row>, Refusal> {
+        if let Some(begun) = self.begun.filter(|begun| begun.seqs.contains(seq)) {
+            cold::mark_dead(batch, &self.slice, begun.name, seq);
+        }
+        if let Some(stored) = stored {
+            return Ok(self
+                .watched
+                .then(|| row_codec::decode(self.layouts, &stored))
+                .transpose()?);
+        }
+        if carried.is_none() && !self.omits_old_rows {
+            return Err(Rejection::Stale.into());
+        }
+        let name = self.segment_of(batch, seq)?;
+        cold::mark_dead(batch, &self.slice, name, seq);
+        self.has_untold |= self.watched && carried.is_none();
+        Ok(carried.filter(|_| self.watched))
+    }
+
+    fn segment_of(&mut self, batch: &Batch, seq: SeqId) -> Result<SeqId, Refusal> {
+        if let Some((_, known)) = self.touched.range(seq..).next()
+            && known.seqs.contains(seq)
+        {
+            return Ok(known.name);
+        }
+        let segment = cold::segments(batch, &self.slice, SeqRange::new(seq, seq))?
+            .pop()
+            .ok_or(Rejection::Stale)?;
+        Ok(self
+            .touched
+            .entry(segment.seqs.last)
+            .or_insert(segment)
+            .name)
     }
 
     /// Leaves a tombstone for subscribers that were away; it ends with the rows of its time.

@@ -9,6 +9,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
 
 use kalam_model::{Change, TableNumber, Timestamp, UserId};
+use kalam_store::Slice;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::feed::{Feed, FeedKey, Subscriber};
@@ -57,6 +58,8 @@ impl Drop for Membership {
 #[derive(Debug, Default)]
 pub(crate) struct Committed {
     changes: Vec<Change>,
+    /// Slices with changes that are not among those.
+    untold: BTreeSet<Slice>,
     /// Whether tables were altered or dropped.
     altered: bool,
     bytes: usize,
@@ -68,9 +71,11 @@ impl Committed {
         let committed = Self {
             bytes: effects.changes.iter().map(Change::memory_bytes).sum(),
             changes: std::mem::take(&mut effects.changes),
+            untold: std::mem::take(&mut effects.untold),
             altered: effects.catalog.is_some(),
         };
-        (!committed.changes.is_empty() || committed.altered).then_some(committed)
+        (!committed.changes.is_empty() || !committed.untold.is_empty() || committed.altered)
+            .then_some(committed)
     }
 }
 
@@ -257,6 +262,11 @@ impl Hub {
         if !lost.tables.is_empty() {
             self.overflow_tables(&lost.tables);
         }
+        if !committed.untold.is_empty() {
+            self.feeds(|feed| committed.untold.contains(&*feed.key.slice))
+                .iter()
+                .for_each(|feed| feed.overflow());
+        }
         let tables = tables_of(&committed.changes);
         self.guard(&tables, || self.route_changes(committed.changes));
         if lost.altered || committed.altered {
@@ -317,6 +327,8 @@ impl Hub {
     fn lose(&self, committed: Committed) {
         let mut lost = self.lost.lock();
         lost.tables.extend(tables_of(&committed.changes));
+        lost.tables
+            .extend(committed.untold.iter().map(Slice::table));
         lost.altered |= committed.altered;
     }
 

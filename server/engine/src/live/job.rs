@@ -19,7 +19,7 @@ use super::encode::{ShiftEncoder, acknowledgement, without_key};
 use super::feed::{Feed, FeedKey, Subscriber};
 use super::hub::Membership;
 use super::index::Index;
-use super::load::{Gone, Interleaving, Load, LoadError, Pace, Rest, Step, View};
+use super::load::{Gone, Interleaving, Load, LoadError, Pace, Pause, Rest, Step, View};
 use super::queue::{ConnQueue, Slot};
 use super::served::is_served;
 use super::window::{Placed, Window, check_limit};
@@ -194,13 +194,13 @@ impl LoadJob {
     #[must_use]
     pub fn run(self) -> Loaded {
         let now = self.now;
-        self.run_with(&|| (), &|| now)
+        self.run_with(&|meanwhile| meanwhile(), &|| now)
     }
 
-    /// Blocks. Calls `pause` after every few thousand rows, for others to go first, and asks `clock` for the time that a
+    /// Blocks. Calls `pause` after every few thousand rows and to wait for a bucket, and asks `clock` for the time that a
     /// client is told.
     #[must_use]
-    pub fn run_with(self, pause: &dyn Fn(), clock: &dyn Fn() -> Timestamp) -> Loaded {
+    pub fn run_with(self, pause: &Pause<'_>, clock: &dyn Fn() -> Timestamp) -> Loaded {
         let slot = self.slot;
         let outcome = self
             .work(pause, clock)
@@ -211,7 +211,7 @@ impl LoadJob {
         Loaded { slot, outcome }
     }
 
-    fn work(self, pause: &dyn Fn(), clock: &dyn Fn() -> Timestamp) -> Result<Outcome, Refusal> {
+    fn work(self, pause: &Pause<'_>, clock: &dyn Fn() -> Timestamp) -> Result<Outcome, Refusal> {
         let Self {
             live,
             client,

@@ -7,12 +7,14 @@ use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque, btree_map};
 use std::iter::Rev;
 use std::ops::Bound;
+use std::pin::pin;
 use std::sync::Weak;
+use std::task::{Context, Poll, Waker};
 
 use kalam_link_core::{ServerError, Value};
-use kalam_model::{GroupId, Row, RowKey, SeqId, Timestamp};
+use kalam_model::{GroupId, Row, RowKey, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
-use kalam_store::{Direction, HotScan, Snapshot, StreamScan, hot, key, meta, row_codec, stream};
+use kalam_store::{Direction, Lookup, Slice, SliceReader, Snapshot, Tombstone, key, meta};
 
 use super::feed::Feed;
 use super::served::Reading;
@@ -62,13 +64,15 @@ impl From<kalam_store::Error> for LoadError {
     }
 }
 
+/// Gives a load's turn to others, calls its argument, which may block, and waits for the next turn.
+pub type Pause<'a> = dyn Fn(&mut dyn FnMut()) + 'a;
+
 /// When rows are read, and what their reader owes to others: a scan has no bound but the table's.
 pub(crate) struct Pace<'a> {
     pub(crate) now: Timestamp,
     /// Held by the subscription that the rows are for.
     pub(crate) wanted: &'a Weak<()>,
-    /// Lets others go first.
-    pub(crate) pause: &'a dyn Fn(),
+    pub(crate) pause: &'a Pause<'a>,
     pub(crate) rows: Cell<usize>,
 }
 
@@ -78,10 +82,24 @@ impl Pace<'_> {
         let rows = self.rows.get() + 1;
         self.rows.set(rows);
         if rows.is_multiple_of(ROWS_PER_TURN) {
-            (self.pause)();
+            (self.pause)(&mut || ());
             self.check_wanted()?;
         }
         Ok(())
+    }
+
+    /// Without its turn if that takes time: a slow bucket holds up nobody else's load.
+    fn wait<T>(&self, reading: impl Future<Output = T>) -> T {
+        let mut reading = pin!(reading);
+        if let Poll::Ready(read) = reading
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            return read;
+        }
+        let mut read = None;
+        (self.pause)(&mut || read = Some(kalam_segment::wait(reading.as_mut())));
+        read.expect("a pause calls its argument")
     }
 
     pub(crate) fn check_wanted(&self) -> Result<(), LoadError> {
@@ -110,39 +128,34 @@ impl View {
         }
     }
 
-    /// A row by its seq, if it is still there.
-    fn row(&self, feed: &Feed, seq: SeqId, now: Timestamp) -> Result<Option<Row>, LoadError> {
-        let snapshot = match self {
-            Self::Stored(snapshot) => snapshot,
-            Self::Served(reading) => return Ok(reading.rows.get(&seq).cloned()),
-        };
-        let bytes = match feed.expired_below(now) {
-            None => hot::get(snapshot, &feed.key.slice, seq)?,
-            Some(floor) if seq < floor => None,
-            Some(_) => {
-                let ttls = feed.table().layouts.ttls();
-                stream::get(snapshot, &feed.key.slice, ttls, seq)?
-            }
-        };
-        let Some(bytes) = bytes else { return Ok(None) };
-        Ok(Some(row_codec::decode(&feed.table().layouts, &bytes)?))
-    }
-
     /// The first deletes after a seq. Of a table that the server fills nothing is known but its rows.
-    fn tombstones(&self, feed: &Feed, after: SeqId) -> Result<Vec<hot::Tombstone>, LoadError> {
+    fn tombstones(
+        &self,
+        feed: &Feed,
+        after: SeqId,
+        now: Timestamp,
+    ) -> Result<Vec<Tombstone>, LoadError> {
         let Self::Stored(snapshot) = self else {
             return Ok(Vec::new());
         };
-        let range = (Bound::Excluded(after), Bound::Unbounded);
-        Ok(hot::tombstones(snapshot, &feed.key.slice, range, GONE_MAX)?)
+        Ok(reader(snapshot, feed, now).tombstones(after, GONE_MAX)?)
     }
 
-    fn has_key(&self, feed: &Feed, key: &RowKey) -> Result<bool, LoadError> {
+    fn has_key(&self, feed: &Feed, key: &RowKey, now: Timestamp) -> Result<bool, LoadError> {
         let Self::Stored(snapshot) = self else {
             return Ok(false);
         };
-        Ok(hot::live_seq(snapshot, &feed.key.slice, key)?.is_some())
+        Ok(reader(snapshot, feed, now).seq_of(key)?.is_some())
     }
+}
+
+fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
+    SliceReader::new(
+        snapshot,
+        &feed.table().layouts,
+        Slice::clone(&feed.key.slice),
+        now,
+    )
 }
 
 /// A load and where it reads.
@@ -198,13 +211,11 @@ pub(crate) enum Interleaving {
 /// Rows of a slice in seq order.
 struct Rows<'a> {
     source: Source<'a>,
-    feed: &'a Feed,
     pace: &'a Pace<'a>,
 }
 
 enum Source<'a> {
-    Hot(HotScan),
-    Stream(StreamScan),
+    Stored(kalam_store::Rows),
     Served(btree_map::Range<'a, SeqId, Row>),
     ServedReverse(Rev<btree_map::Range<'a, SeqId, Row>>),
 }
@@ -218,39 +229,28 @@ impl<'a> Rows<'a> {
     ) -> Result<Self, LoadError> {
         let after = load.rest.rows_after;
         let range = (Bound::Excluded(after), Bound::Unbounded);
-        let source = match (&load.view, feed.expired_below(pace.now)) {
-            (View::Served(reading), _) => {
+        let source = match &load.view {
+            View::Served(reading) => {
                 let rows = reading.rows.range(range);
                 match direction {
                     Direction::Forward => Source::Served(rows),
                     Direction::Reverse => Source::ServedReverse(rows.rev()),
                 }
             }
-            (View::Stored(snapshot), Some(floor)) => {
-                let floor = floor.max(SeqId(after.0 + 1));
-                let scan = StreamScan::new(snapshot, &feed.key.slice, floor, direction)?;
-                Source::Stream(scan)
-            }
-            (View::Stored(snapshot), None) => {
-                Source::Hot(HotScan::new(snapshot, &feed.key.slice, range, direction))
-            }
+            View::Stored(snapshot) => Source::Stored(
+                reader(snapshot, feed, pace.now).rows(SeqRange::ALL.after(after), direction)?,
+            ),
         };
-        Ok(Self { source, feed, pace })
+        Ok(Self { source, pace })
     }
 
     fn next(&mut self) -> Result<Option<(SeqId, Row)>, LoadError> {
         self.pace.row()?;
-        let stored = match &mut self.source {
-            Source::Hot(scan) => scan.next()?,
-            Source::Stream(scan) => scan.next()?,
-            Source::Served(rows) => return Ok(rows.next().map(owned)),
-            Source::ServedReverse(rows) => return Ok(rows.next().map(owned)),
-        };
-        let Some((seq, bytes)) = stored else {
-            return Ok(None);
-        };
-        let row = row_codec::decode(&self.feed.table().layouts, bytes)?;
-        Ok(Some((seq, row)))
+        Ok(match &mut self.source {
+            Source::Stored(rows) => self.pace.wait(rows.next())?,
+            Source::Served(rows) => rows.next().map(owned),
+            Source::ServedReverse(rows) => rows.next().map(owned),
+        })
     }
 }
 
@@ -379,6 +379,7 @@ impl Load {
         }
         let mut step = Merge {
             feed,
+            now: pace.now,
             interleaving,
             rows_max,
             bytes: 0,
@@ -413,12 +414,22 @@ impl Load {
     ) -> Result<Step, LoadError> {
         let mut bytes = 0;
         let mut rows = Vec::new();
+        let mut lookup = None;
         while rows.len() < rows_max
             && bytes < STEP_BYTES
             && let Some(seq) = ordered.pop_front()
         {
             pace.row()?;
-            if let Some(row) = self.view.row(feed, seq, pace.now)? {
+            let row = match &self.view {
+                View::Served(reading) => reading.rows.get(&seq).cloned(),
+                View::Stored(snapshot) => {
+                    let lookup =
+                        lookup.get_or_insert_with(|| Lookup::new(reader(snapshot, feed, pace.now)));
+                    let upcoming = ordered.len().min(rows_max - rows.len() - 1);
+                    pace.wait(lookup.by_seq(seq, &ordered.make_contiguous()[..upcoming]))?
+                }
+            };
+            if let Some(row) = row {
                 bytes += row.memory_bytes();
                 rows.push((seq, row));
             }
@@ -447,6 +458,7 @@ fn ordering_columns(feed: &Feed) -> BTreeSet<usize> {
 /// Rows and tombstones of one step, merged by seq.
 struct Merge<'a> {
     feed: &'a Feed,
+    now: Timestamp,
     interleaving: Interleaving,
     rows_max: usize,
     bytes: usize,
@@ -457,7 +469,7 @@ impl Merge<'_> {
     /// True if there is nothing after this step.
     fn fill(&mut self, load: &Load, pace: &Pace<'_>) -> Result<bool, LoadError> {
         let after = load.rest.deletes_after.max(load.rest.rows_after);
-        let tombstones = load.view.tombstones(self.feed, after)?;
+        let tombstones = load.view.tombstones(self.feed, after, self.now)?;
         // Those that did not fit come with the next step, and so do the rows behind them.
         let horizon = if tombstones.len() == GONE_MAX {
             tombstones.last().map(|tombstone| tombstone.seq)
@@ -490,7 +502,7 @@ impl Merge<'_> {
     }
 
     /// A key that was deleted more than once is told once. Rows of a stream are told apart by seq.
-    fn last_of_each_key(&self, mut tombstones: Vec<hot::Tombstone>) -> Vec<hot::Tombstone> {
+    fn last_of_each_key(&self, mut tombstones: Vec<Tombstone>) -> Vec<Tombstone> {
         if self.feed.ttl_seconds().is_none() {
             let mut seen = BTreeSet::new();
             tombstones.reverse();
@@ -521,10 +533,10 @@ impl Merge<'_> {
     }
 
     /// A tombstone whose key lives again says nothing: the row comes with its own seq.
-    fn bury(&mut self, load: &Load, tombstone: hot::Tombstone) -> Result<bool, LoadError> {
+    fn bury(&mut self, load: &Load, tombstone: Tombstone) -> Result<bool, LoadError> {
         let types = self.feed.table().layouts.key_types();
         let is_stream = self.feed.ttl_seconds().is_some();
-        if !is_stream && load.view.has_key(self.feed, &tombstone.key)? {
+        if !is_stream && load.view.has_key(self.feed, &tombstone.key, self.now)? {
             self.step.last = Some(tombstone.seq);
             return Ok(true);
         }

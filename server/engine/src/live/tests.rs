@@ -155,7 +155,7 @@ impl Bench {
             table: self.table.number,
             schema_version: self.table.schema_version,
             scope: Scope::Shared,
-            manifest_version: None,
+            omits_old_rows: false,
             mutations: mutations.collect(),
         };
         self.commit(vec![Command::Write(WriteCommand {
@@ -407,7 +407,7 @@ fn a_window_of_events_is_read_again_when_too_few_are_left() {
             table: bench.table.number,
             schema_version: bench.table.schema_version,
             scope: Scope::Shared,
-            manifest_version: None,
+            omits_old_rows: false,
             mutations: vec![Mutation::Insert { row }],
         };
         bench.commit(vec![Command::Write(WriteCommand {
@@ -482,7 +482,7 @@ fn a_scan_ends_with_its_subscription() {
                 end();
             }
             let pauses = Cell::new(0);
-            let pause = || {
+            let pause = |_: &mut dyn FnMut()| {
                 pauses.set(pauses.get() + 1);
                 end();
             };

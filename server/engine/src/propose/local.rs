@@ -1,11 +1,12 @@
 //! The proposer of a single node.
 
+use std::iter::Peekable;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use kalam_model::{Applied, Command, GroupId, MetaCommand};
-use kalam_store::{Batch, Store, Sync};
+use kalam_store::{Batch, Snapshot, Store, Sync};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -42,6 +43,8 @@ struct Proposal {
     command: Command,
     bytes: usize,
     answer: Answer,
+    /// Gets the state right after the command. Only commands that change no rows may ask, as several share one.
+    pin: Option<oneshot::Sender<Snapshot>>,
     /// Given back when the command is applied.
     _room: Option<OwnedSemaphorePermit>,
 }
@@ -100,18 +103,69 @@ impl LocalProposer {
 
     /// For threads without a runtime.
     pub(crate) fn propose_blocking(&self, command: Command) -> Result<Applied, Error> {
+        self.enqueue(command, None)?
+            .blocking_recv()
+            .map_err(|_| self.gone())?
+    }
+
+    /// The same for several commands, which may then share a commit.
+    pub(crate) fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<Applied>, Error> {
+        let answers = commands
+            .into_iter()
+            .map(|command| self.enqueue(command, None))
+            .collect::<Result<Vec<_>, _>>()?;
+        answers
+            .into_iter()
+            .map(|answer| answer.blocking_recv().map_err(|_| self.gone())?)
+            .collect()
+    }
+
+    /// The same for commands that change no rows. Each answer comes with the rows as they were at its command.
+    pub(crate) fn propose_pinned(
+        &self,
+        commands: Vec<Command>,
+    ) -> Result<Vec<(Applied, Snapshot)>, Error> {
+        let mut waiting = Vec::with_capacity(commands.len());
+        for command in commands {
+            let (pin, pinned) = oneshot::channel();
+            waiting.push((self.enqueue(command, Some(pin))?, pinned));
+        }
+        let gone = |_| self.gone();
+        let answers = waiting.into_iter().map(|(answer, pinned)| {
+            Ok((
+                answer.blocking_recv().map_err(gone)??,
+                pinned.blocking_recv().map_err(gone)?,
+            ))
+        });
+        answers.collect()
+    }
+
+    /// Makes every commit so far durable, whatever the durability.
+    pub(crate) fn sync(&self, store: &Store) -> Result<(), Error> {
+        self.health.check_failure()?;
+        Ok(store
+            .sync_wal()
+            .inspect_err(|error| self.health.fail(error))?)
+    }
+
+    fn enqueue(
+        &self,
+        command: Command,
+        pin: Option<oneshot::Sender<Snapshot>>,
+    ) -> Result<oneshot::Receiver<Result<Applied, Error>>, Error> {
         let (answer, answered) = oneshot::channel();
         let proposal = Proposal {
             bytes: bytes_of(&command),
             command,
             answer,
+            pin,
             _room: None,
         };
         self.health.check()?;
         self.queue
             .blocking_send(Some(proposal))
             .map_err(|_| self.gone())?;
-        answered.blocking_recv().map_err(|_| self.gone())?
+        Ok(answered)
     }
 
     /// Takes no further command, answers those that wait, syncs and joins the threads.
@@ -159,6 +213,7 @@ impl LocalProposer {
             command,
             bytes,
             answer,
+            pin: None,
             _room: room,
         };
         self.health.check()?;
@@ -245,19 +300,21 @@ impl Writer {
         }
     }
 
-    /// One commit with as many commands as fit.
+    /// One commit with as many commands as fit. It ends after commands that ask for a snapshot.
     fn commit_some(
         &mut self,
-        waiting: &mut impl Iterator<Item = Proposal>,
+        waiting: &mut Peekable<impl Iterator<Item = Proposal>>,
         answers: &mut Vec<(Answer, Result<Applied, Error>)>,
     ) {
         let live = Arc::clone(&self.live);
         let _collecting = live.begin_commit(&mut self.applier);
         let mut batch = self.store.batch();
         let mut bytes = 0;
+        let mut pins = Vec::new();
         while bytes < COMMIT_BYTES_MAX
-            && let Some(proposal) = waiting.next()
+            && let Some(proposal) = waiting.next_if(|next| pins.is_empty() || next.pin.is_some())
         {
+            pins.extend(proposal.pin);
             bytes += proposal.bytes;
             let applied = self
                 .health
@@ -267,6 +324,9 @@ impl Writer {
         }
         if let Err(error) = self.commit(batch) {
             self.health.fail(&error);
+        }
+        for pin in pins {
+            let _ = pin.send(self.store.snapshot());
         }
         // What was applied in memory only is not answered with success, and neither is a rejection that relied on it.
         let failed = self.health.check_failure().is_err();

@@ -2,7 +2,7 @@
 //! [`Conn`](kalam_engine::live::Conn), joined in memory on a virtual clock: writes, cuts, delays, slow readers, ALTER and
 //! restarts in random order. Whenever everything has arrived, each live query shows what the query gives.
 //!
-//! `KALAMDB_LONG_TESTS=1` runs ten times as many schedules.
+//! `KALAMDB_LONG_TESTS=1` runs ten times as many schedules, or more.
 
 mod observer;
 mod queries;
@@ -10,7 +10,7 @@ mod schedule;
 mod world;
 
 use schedule::Worlds;
-use world::Bug;
+use world::{Bug, Tiers};
 
 /// Schedules, in worlds of [`schedule::PER_WORLD`].
 const SCHEDULES: u64 = 10_000;
@@ -19,17 +19,21 @@ const SCHEDULES_LONG: u64 = 100_000;
 /// Schedules that a planted bug gets to be found in.
 const SCHEDULES_PER_BUG: u64 = 1_000;
 
-fn schedules() -> u64 {
-    match std::env::var_os("KALAMDB_LONG_TESTS") {
-        Some(_) => SCHEDULES_LONG,
-        None => SCHEDULES,
-    }
+/// Schedules in which rows go into segments too.
+const COLD_SCHEDULES: u64 = 600;
+const COLD_SCHEDULES_LONG: u64 = 10_000;
+
+fn schedules(short: u64, long: u64) -> u64 {
+    std::env::var_os("KALAMDB_LONG_TESTS").map_or(short, |_| long)
 }
 
 /// Each test is a part of the schedules, so that they run beside each other.
 fn check(part: u64, parts: u64) {
-    let share = schedules() / parts;
-    let mut worlds = Worlds::new(part * share, None);
+    let share = schedules(SCHEDULES, SCHEDULES_LONG) / parts;
+    check_worlds(&mut Worlds::new(part * share, None, Tiers::Hot), share);
+}
+
+fn check_worlds(worlds: &mut Worlds, share: u64) {
     if let Err(failure) = worlds.run(share) {
         panic!("{failure}");
     }
@@ -47,9 +51,16 @@ fn i7_slow_readers_delays_and_cuts_lose_and_repeat_nothing() {
     check(1, 2);
 }
 
+#[test]
+fn i14_flushes_and_compactions_change_no_row_and_no_live_query() {
+    let mut worlds = Worlds::new(1 << 30, None, Tiers::HotAndCold);
+    check_worlds(&mut worlds, schedules(COLD_SCHEDULES, COLD_SCHEDULES_LONG));
+    assert!(worlds.statistics.segments > 0);
+}
+
 #[track_caller]
 fn check_found(bug: Bug) {
-    let mut worlds = Worlds::new(1 << 40, Some(bug));
+    let mut worlds = Worlds::new(1 << 40, Some(bug), Tiers::Hot);
     let failure = worlds
         .run(SCHEDULES_PER_BUG)
         .expect_err("the planted bug is found");

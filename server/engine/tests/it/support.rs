@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
-    AccessLevel, Applied, ColumnDef, ColumnId, Command, DataType, MetaCommand, Mutation, Namespace,
-    Row, RowKey, Scope, SeqId, TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite,
-    Timestamp, UserId, Value, WriteCommand, WriteOutcome,
+    AccessLevel, Applied, Begun, ColumnDef, ColumnId, Command, DataType, MetaCommand, Mutation,
+    Namespace, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber,
+    TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand, WriteOutcome,
 };
-use kalam_store::{Direction, Family, HotScan, Reader as _, Slice, Store, Sync, key, row_codec};
+use kalam_segment::wait;
+use kalam_store::cold::{self, Maker};
+use kalam_store::{Direction, Family, Reader as _, Slice, SliceReader, Snapshot, Store, Sync, key};
 
 /// 2026-01-01T00:00:00Z.
 pub const START_MS: u64 = 1_767_225_600_000;
@@ -102,7 +104,11 @@ pub fn update(old_seq: SeqId, id: i64, body: &str) -> Mutation {
 }
 
 pub fn delete(old_seq: SeqId) -> Mutation {
-    Mutation::Delete { old_seq, old: None }
+    Mutation::Delete {
+        old_seq,
+        old: None,
+        key: None,
+    }
 }
 
 pub fn table_write(table: TableNumber, scope: &Scope, mutations: Vec<Mutation>) -> TableWrite {
@@ -110,7 +116,7 @@ pub fn table_write(table: TableNumber, scope: &Scope, mutations: Vec<Mutation>) 
         table,
         schema_version: 1,
         scope: scope.clone(),
-        manifest_version: None,
+        omits_old_rows: false,
         mutations,
     }
 }
@@ -160,18 +166,34 @@ pub fn written(applied: &Applied) -> WriteOutcome {
 
 /// The rows of a slice, in commit order.
 pub fn rows(store: &Store, table: &Table, scope: &Scope) -> Vec<(SeqId, Row)> {
-    let snapshot = store.snapshot();
-    let mut scan = HotScan::new(
-        &snapshot,
-        &Slice::new(table.def.number, scope),
-        ..,
-        Direction::Forward,
+    rows_at(store, table, scope, Timestamp::now())
+}
+
+/// The same at another time.
+pub fn rows_at(store: &Store, table: &Table, scope: &Scope, now: Timestamp) -> Vec<(SeqId, Row)> {
+    let reader = SliceReader::new(
+        &store.snapshot(),
+        &table.layouts,
+        Slice::new(table.def.number, scope),
+        now,
     );
-    let mut found = Vec::new();
-    while let Some((seq, bytes)) = scan.next().unwrap() {
-        found.push((seq, row_codec::decode(&table.layouts, bytes).unwrap()));
-    }
-    found
+    let mut rows = reader.rows(SeqRange::ALL, Direction::Forward).unwrap();
+    std::iter::from_fn(|| wait(rows.next()).unwrap()).collect()
+}
+
+/// Stores the file of a segment, from the snapshot of its beginning, and gives the command that adds it.
+pub fn add_segment(snapshot: &Snapshot, begun: Begun) -> Command {
+    let layouts = cold::layouts(snapshot, begun.folder.table)
+        .unwrap()
+        .unwrap();
+    let storage = cold::storage(snapshot, &begun.folder.place.storage).unwrap();
+    let mut maker = Maker::new(snapshot, &layouts, begun.clone()).unwrap();
+    while wait(maker.step()).unwrap() {}
+    let segment = maker
+        .finish(at(0))
+        .unwrap()
+        .map(|made| Box::new(wait(made.store(&storage)).unwrap()));
+    Command::AddSegment { begun, segment }
 }
 
 /// Everything that is stored, as text.

@@ -117,7 +117,7 @@ async fn i10_a_write_on_a_stale_version_is_rejected() {
 }
 
 #[tokio::test]
-async fn i10_a_write_on_another_manifest_or_schema_is_rejected() {
+async fn i10_a_write_on_another_schema_is_rejected() {
     let engine = engine();
     let table = create(&engine, "t", TableKind::User).await;
     let part = table_write(table.def.number, &alice(), vec![insert(1, "a")]);
@@ -127,9 +127,6 @@ async fn i10_a_write_on_another_manifest_or_schema_is_rejected() {
             .await
             .unwrap()
     };
-    let mut other = part.clone();
-    other.manifest_version = Some(1);
-    assert_eq!(answer(other).await, Applied::Rejected(Rejection::Stale));
     let mut other = part.clone();
     other.schema_version = 2;
     let changed = Rejection::SchemaChanged {
@@ -144,9 +141,7 @@ async fn i10_a_write_on_another_manifest_or_schema_is_rejected() {
             table: TableNumber(77)
         })
     );
-    let mut known = part;
-    known.manifest_version = Some(0);
-    written(&answer(known).await);
+    written(&answer(part).await);
 }
 
 #[test]

@@ -11,7 +11,7 @@ fn write(mutations: Vec<Mutation>) -> WriteCommand {
         table: TableNumber(3),
         schema_version: 1,
         scope,
-        manifest_version: None,
+        omits_old_rows: false,
         mutations,
     };
     WriteCommand {
@@ -67,6 +67,7 @@ fn i11_a_command_survives_its_encoded_form() {
         Mutation::Delete {
             old_seq: SeqId(8),
             old: Some(row("c")),
+            key: Some(RowKey(vec![0, 0xff])),
         },
     ];
     let mut command = write(mutations);
@@ -94,7 +95,8 @@ fn the_size_of_a_command_is_that_of_its_encoded_form() {
         write(vec![
             Mutation::Delete {
                 old_seq: seq,
-                old: None
+                old: None,
+                key: None
             };
             100
         ]),

@@ -1,15 +1,14 @@
 //! ALTER TABLE: each change makes a new version of the definition; rows stay as they were written.
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use kalam_engine::Table;
-use kalam_link_core::{DataType, SeqId, Value};
+use kalam_link_core::{DataType, Value};
 use kalam_model::name::check_new_identifier;
 use kalam_model::{Action, ColumnId, TableDef, TableKind, WriteCommand};
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
 use kalam_sql::{COLUMNS_MAX, coerce};
-use kalam_store::{Family, hot, row_codec, stream};
+use kalam_store::{RowSearch, stream};
 
 use crate::call::Call;
 use crate::ddl::{column, require, show, tables};
@@ -28,8 +27,10 @@ pub(crate) async fn run(
     require(call, Action::ChangeTable)?;
     for _ in 0..TRIES_MAX {
         let mut table = tables::changeable(call, reference)?;
+        let mut early = None;
         // Writes stay out from the check of the rows until the new version holds.
         let gate = if may_judge_rows(change) {
+            early = check_segments(call, &table, change).await?;
             let gate = call
                 .within(call.inner.engine.table_gate_write(&table))
                 .await?;
@@ -41,7 +42,7 @@ pub(crate) async fn run(
         let altered = match altered(call, &table, change)? {
             Altered::Nothing(message) => return Ok(call.message(message)),
             Altered::Changed { def, check } => {
-                check_rows(call, &table, check).await?;
+                check_rows(call, &table, check, early).await?;
                 call.inner.engine.alter_table(*def).await
             }
         };
@@ -270,7 +271,7 @@ fn set_nullable(
 }
 
 fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
-    let mut options = tables::options(&def.id, def.kind, &def.options, new)?;
+    let mut options = tables::options(call, &def.id, def.kind, &def.options, new)?;
     if def.kind == TableKind::Stream && options.access_level != def.options.access_level {
         let reason =
             "the access level of a STREAM table decides where its rows are and cannot change";
@@ -285,52 +286,72 @@ fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<
     Ok(())
 }
 
-/// Looks at every row of every scope that has not expired, on a thread that may block.
-async fn check_rows(call: &Call<'_>, table: &Arc<Table>, check: RowCheck) -> Result<(), Error> {
-    let (column, name) = match check {
-        RowCheck::None => return Ok(()),
-        RowCheck::NoRows { column } => (None, column),
-        RowCheck::NoNulls { column, name } => (Some(column), name),
-    };
-    // A write whose client went away has let go of the gate but may still wait in the queue: this one waits behind it.
-    let last = WriteCommand {
-        time: call.now,
-        ..WriteCommand::default()
-    };
-    call.inner.engine.write(last).await?;
-    let snapshot = call.inner.engine.snapshot();
-    let rows_of = Arc::clone(table);
-    let now = call.now;
-    let search = tokio::task::spawn_blocking(move || {
-        let (family, floor) = match rows_of.def.kind {
-            TableKind::Stream => (Family::Stream, stream::floor_of(&rows_of.def.options, now)),
-            TableKind::User | TableKind::Shared => (Family::Rows, SeqId::ZERO),
+impl RowCheck {
+    /// What to look for as the table is now, and what to say if it is found.
+    fn search(self, call: &Call<'_>, table: &Table) -> Option<(RowSearch, Error)> {
+        let (null_column, error) = match self {
+            Self::None => return None,
+            Self::NoRows { column } => (None, Error::NoValueForRows { column }),
+            Self::NoNulls { column, name } => (
+                table
+                    .def
+                    .columns
+                    .iter()
+                    .position(|other| other.id == column),
+                Error::NullsPresent { column: name },
+            ),
         };
-        let index = column.and_then(|id| {
-            rows_of
-                .def
-                .columns
-                .iter()
-                .position(|column| column.id == id)
-        });
-        let mut found = false;
-        hot::visit_table(&snapshot, family, rows_of.def.number, &mut |seq, bytes| {
-            found = match index {
-                _ if seq < floor => false,
-                Some(index) => row_codec::decode(&rows_of.layouts, bytes)?.0[index].is_null(),
-                None => true,
-            };
-            Ok(if found {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            })
-        })
-        .map(|()| found)
-    });
-    match call.within(search).await?.map_err(Error::foreign)?? {
-        false => Ok(()),
-        true if column.is_some() => Err(Error::NullsPresent { column: name }),
-        true => Err(Error::NoValueForRows { column: name }),
+        let search = RowSearch {
+            snapshot: call.inner.engine.snapshot(),
+            layouts: Arc::clone(&table.layouts),
+            null_column,
+            now: call.now,
+        };
+        Some((search, error))
+    }
+}
+
+/// Looks at the cold rows while writes still go on: a bucket may take its time.
+async fn check_segments(
+    call: &Call<'_>,
+    table: &Table,
+    change: &AlterTable,
+) -> Result<Option<RowSearch>, Error> {
+    let Altered::Changed { check, .. } = altered(call, table, change)? else {
+        return Ok(None);
+    };
+    let Some((search, error)) = check.search(call, table) else {
+        return Ok(None);
+    };
+    let early = search.clone();
+    if call.blocking(move || search.finds_early()).await? {
+        Err(error)
+    } else {
+        Ok(Some(early))
+    }
+}
+
+/// Looks at every other row of every scope that has not expired.
+async fn check_rows(
+    call: &Call<'_>,
+    table: &Table,
+    check: RowCheck,
+    early: Option<RowSearch>,
+) -> Result<(), Error> {
+    if !matches!(check, RowCheck::None) {
+        // A write whose client went away has let go of the gate but may still wait in the queue: this one waits behind it.
+        let last = WriteCommand {
+            time: call.now,
+            ..WriteCommand::default()
+        };
+        call.inner.engine.write(last).await?;
+    }
+    let Some((search, error)) = check.search(call, table) else {
+        return Ok(());
+    };
+    if call.blocking(move || search.finds(early.as_ref())).await? {
+        Err(error)
+    } else {
+        Ok(())
     }
 }

@@ -4,6 +4,8 @@ use kalam_engine::Table;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::{ColumnDef, TableDef, TableId, Timestamp};
 use kalam_sql::statement::TableRef;
+use kalam_store::Slice;
+use kalam_store::cold::Summary;
 
 use crate::call::Call;
 use crate::ddl::namespaces;
@@ -204,7 +206,12 @@ fn versions(call: &Call<'_>, table: &Table) -> Answer {
 
 /// Figures of the slice of the table that the caller reads.
 pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answer, Error> {
-    let catalog = call.inner.engine.catalog();
+    let moment = call.moment();
+    let call = &Call {
+        moment: Some(moment.clone()),
+        ..call.clone()
+    };
+    let catalog = moment.catalog;
     let id = resolve::table_id(&call.namespace, reference);
     if let Some(view) = id.as_ref().and_then(|id| catalog.view(id))
         && visible::sees_view(&catalog, call.caller, view)
@@ -233,7 +240,26 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
         text(table.def.kind),
         int(table.def.schema_version),
     ];
+    let (Some(&Value::BigInt(rows)), Ok(scope)) =
+        (counted.first(), call.caller.may_read(&table.def))
+    else {
+        return Err(Error::internal("a count gave no number"));
+    };
+    let slice = Slice::new(table.def.number, &scope);
+    let cold = call
+        .blocking(move || Summary::of(&moment.snapshot, &slice))
+        .await?;
+    let hot_rows = rows.cast_unsigned().saturating_sub(cold.live_rows);
     row.extend(counted);
+    row.extend(
+        [
+            hot_rows,
+            cold.live_rows,
+            cold.segments.len() as u64,
+            cold.bytes,
+        ]
+        .map(system::natural),
+    );
     let fields = result::fields(&[
         ("namespace_id", DataType::Text),
         ("table_name", DataType::Text),
@@ -242,6 +268,10 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
         ("row_count", DataType::BigInt),
         ("min_seq", DataType::BigInt),
         ("max_seq", DataType::BigInt),
+        ("hot_rows", DataType::BigInt),
+        ("cold_rows", DataType::BigInt),
+        ("segments", DataType::BigInt),
+        ("cold_bytes", DataType::BigInt),
     ]);
     Ok(result::rows(&call.caller.user, fields, &[row]))
 }

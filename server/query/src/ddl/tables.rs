@@ -11,7 +11,7 @@ use kalam_sql::COLUMNS_MAX;
 use kalam_sql::statement::{CreateTable, IfExists, NewOptions, TableRef};
 
 use crate::call::Call;
-use crate::ddl::{column, require};
+use crate::ddl::{column, require, storages};
 use crate::error::Error;
 use crate::resolve;
 use crate::result::Answer;
@@ -74,6 +74,7 @@ fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<T
         ));
     }
     let options = options(
+        call,
         &id,
         statement.kind,
         &TableOptions::default(),
@@ -137,6 +138,7 @@ fn primary_key(
 
 /// `current` with what the statement names, checked for the kind of table.
 pub(crate) fn options(
+    call: &Call<'_>,
     id: &TableId,
     kind: TableKind,
     current: &TableOptions,
@@ -145,13 +147,13 @@ pub(crate) fn options(
     kalam_sql::check_options(kind, new)?;
     let mut options = current.clone();
     if let Some(storage) = &new.storage_id {
-        if storage != TableOptions::LOCAL_STORAGE {
+        options.storage_id = storage.to_ascii_lowercase();
+        if !storages::exists(call, &options.storage_id)? {
             return Err(Error::definition(
                 id,
                 format!("storage not found: `{storage}`"),
             ));
         }
-        options.storage_id.clone_from(storage);
     }
     options.flush_policy = new.flush_policy.or(current.flush_policy);
     options.deleted_retention_hours = new

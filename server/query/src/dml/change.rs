@@ -28,7 +28,7 @@ pub(crate) async fn update(
     work: &mut Work,
     id: SliceId,
 ) -> Result<Draft, Error> {
-    let changes = match changes_by_key(call, table, plan, work, id) {
+    let changes = match changes_by_key(call, table, plan, work, id).await {
         Ok(Some(changes)) => changes,
         // A parameter turned out to have a type that only the planner handles.
         Ok(None) | Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => {
@@ -83,11 +83,11 @@ enum Extra {
     All,
 }
 
-fn changes_by_key(
+async fn changes_by_key(
     call: &Call<'_>,
     table: &Table,
     plan: &Update,
-    work: &Work,
+    work: &mut Work,
     id: SliceId,
 ) -> Result<Option<Vec<Change>>, Error> {
     let mut budget = work.budget();
@@ -108,6 +108,7 @@ fn changes_by_key(
             new,
         })
     })
+    .await
 }
 
 async fn changes_by_scan(
@@ -182,7 +183,8 @@ pub(crate) async fn delete(
             return Err(Error::QueryMemory { bytes_max });
         }
         Ok((key, found))
-    })?;
+    })
+    .await?;
     if let Some(deleted) = deleted {
         for (key, found) in deleted {
             let mark = draft.append(&plan.returning, call, &found.row, found.seq)?;
@@ -217,10 +219,10 @@ pub(crate) async fn delete(
 }
 
 /// What `each` makes of the rows that a filter names by key; `None` if a scan has to find them.
-fn by_key<T>(
+async fn by_key<T>(
     call: &Call<'_>,
     filter: Option<&KeyFilter>,
-    work: &Work,
+    work: &mut Work,
     id: SliceId,
     mut each: impl FnMut(RowKey, Found) -> Result<T, Error>,
 ) -> Result<Option<Vec<T>>, Error> {
@@ -232,9 +234,10 @@ fn by_key<T>(
     };
     let context = call.eval_within(Effort::SMALL);
     let mut rows = Vec::with_capacity(keys.len());
-    for key in keys {
+    let mut keys = keys.into_iter();
+    while let Some(key) = keys.next() {
         call.check_time()?;
-        let Some(found) = work.find(id, &key)? else {
+        let Some(found) = call.reading(work.find(id, &key, keys.as_slice())).await? else {
             continue;
         };
         match filter.accepts(&found, &context) {

@@ -41,7 +41,12 @@ pub(crate) async fn evaluate(
                     .map_err(|error| of_row(error, index))?;
             }
         }
-        Some(conflict) => upsert(call, table, plan, conflict, work, id, rows, &mut draft)?,
+        Some(conflict) => {
+            Box::pin(upsert(
+                call, table, plan, conflict, work, id, rows, &mut draft,
+            ))
+            .await?
+        }
     }
     Ok(draft)
 }
@@ -80,7 +85,7 @@ fn insert(
     clippy::too_many_arguments,
     reason = "one statement's parts, used in one place"
 )]
-fn upsert(
+async fn upsert(
     call: &Call<'_>,
     table: &Table,
     plan: &Insert,
@@ -91,30 +96,31 @@ fn upsert(
     draft: &mut Draft,
 ) -> Result<(), Error> {
     let mut touched = BTreeSet::new();
-    for (index, row) in rows.into_iter().enumerate() {
-        let key = key_of(table, &row)?;
-        let again = touched.contains(&key);
-        match (work.find(id, &key)?, conflict) {
-            (None, _) => {
-                touched.insert(key.clone());
-                let mark = draft.append(&plan.returning, call, &row, None)?;
-                let ticket = work.put(id, key, None, Some(row))?;
-                draft.count(mark, ticket);
-            }
-            (Some(_), Conflict::Nothing) => {}
-            (Some(_), Conflict::Update { .. }) if again => {
+    let keys = rows
+        .iter()
+        .map(|row| key_of(table, row))
+        .collect::<Result<Vec<_>, _>>()?;
+    for (index, (row, key)) in rows.into_iter().zip(&keys).enumerate() {
+        let found = match conflict {
+            Conflict::Nothing if work.has(id, key)? => continue,
+            Conflict::Nothing => None,
+            Conflict::Update { .. } => call.reading(work.find(id, key, &keys[index + 1..])).await?,
+        };
+        let (base, new) = match found {
+            None => (None, Some(row)),
+            Some(_) if touched.contains(key) => {
                 return Err(Error::ConflictTwice { row: index + 1 });
             }
-            (Some(found), Conflict::Update { .. }) => {
-                let base = found.seq;
-                let budget = work.budget();
-                if let Some(new) = merged(call, table, plan, conflict, found, &row, budget)? {
-                    touched.insert(key.clone());
-                    let mark = draft.append(&plan.returning, call, &new, None)?;
-                    let ticket = work.put(id, key, base, Some(new))?;
-                    draft.count(mark, ticket);
-                }
-            }
+            Some(found) => (
+                found.seq,
+                merged(call, table, plan, conflict, found, &row, work.budget())?,
+            ),
+        };
+        if let Some(new) = new {
+            touched.insert(key);
+            let mark = draft.append(&plan.returning, call, &new, None)?;
+            let ticket = work.put(id, key.clone(), base, Some(new))?;
+            draft.count(mark, ticket);
         }
     }
     Ok(())

@@ -3,22 +3,33 @@
 //! Later statements of a transaction read through it, so that they see the earlier ones. It becomes one command (I3),
 //! whose updates and deletes name the versions that they replace (I10).
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::SeqId;
-use kalam_model::{Mutation, Row, RowKey, Scope, TableKind, TableWrite};
-use kalam_store::{Slice, Snapshot, hot, row_codec};
+use kalam_model::{Mutation, Row, RowKey, Scope, TableKind, TableWrite, Timestamp};
+use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
 use crate::context::Moment;
 use crate::error::Error;
+
+/// Old rows that one command carries, outside of its limit. With more, subscribers read on from storage.
+const OLD_BYTES_MAX: usize = 1 << 20;
 
 /// Whether later statements must find what earlier ones wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     OneStatement,
     Transaction,
+}
+
+/// Of which replaced versions a command carries keys and old rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Carried {
+    Cold,
+    /// After a try was stale. A flush may have come between reading and applying, and in a busy table one always would.
+    All,
 }
 
 /// Pending writes.
@@ -61,6 +72,32 @@ struct SliceWork {
     /// In the order in which the rows were touched first.
     entries: Vec<Entry>,
     by_key: HashMap<RowKey, usize>,
+    /// `None` if the work looks for no rows.
+    stored: Option<Lookup>,
+    /// Those of the replaced versions that may lie in segments, with their rows as far as the command carries them.
+    cold: BTreeMap<SeqId, Option<Row>>,
+}
+
+impl SliceWork {
+    /// Only rows with keys are read through it, which no time hides.
+    fn reader(&self, snapshot: &Snapshot) -> SliceReader {
+        SliceReader::new(
+            snapshot,
+            &self.table.layouts,
+            self.slice.clone(),
+            Timestamp::default(),
+        )
+    }
+
+    fn stored(&mut self) -> Result<&mut Lookup, Error> {
+        self.stored
+            .as_mut()
+            .ok_or_else(|| Error::internal("a work that reads nothing reads"))
+    }
+
+    fn pending(&self, key: &RowKey) -> Option<&Entry> {
+        self.by_key.get(key).map(|&entry| &self.entries[entry])
+    }
 }
 
 /// One row: what was there and what will be.
@@ -94,6 +131,13 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    pub fn stored((seq, row): (SeqId, Row)) -> Self {
+        Self {
+            seq: Some(seq),
+            row,
+        }
+    }
+
     /// The row's number, for expressions. Ordering gives it out, so a row of this work has none for those that ask.
     pub fn seq_for(&self, uses_seq: bool) -> Result<SeqId, Error> {
         match self.seq {
@@ -110,7 +154,6 @@ impl Found {
 pub(crate) struct Guard {
     pub slice: Slice,
     pub key: RowKey,
-    pub base: Option<SeqId>,
 }
 
 /// The writes of a command, and where each pending row stands in it.
@@ -177,13 +220,20 @@ impl Work {
         if let Some(index) = self.slices.iter().position(known) {
             return SliceId(index);
         }
-        self.slices.push(SliceWork {
+        let mut work = SliceWork {
             slice: Slice::new(table.def.number, scope),
             table: Arc::clone(table),
             scope: scope.clone(),
             entries: Vec::new(),
             by_key: HashMap::new(),
-        });
+            stored: None,
+            cold: BTreeMap::new(),
+        };
+        work.stored = self
+            .moment
+            .as_ref()
+            .map(|moment| Lookup::new(work.reader(&moment.snapshot)));
+        self.slices.push(work);
         SliceId(self.slices.len() - 1)
     }
 
@@ -215,7 +265,7 @@ impl Work {
             );
         }
         let key = key_of(&work.table, &row)?;
-        if self.find(id, &key)?.is_some() {
+        if self.has(id, &key)? {
             return Err(Error::PrimaryKey {
                 table: self.slices[id.0].table.def.id.to_string(),
                 row: None,
@@ -237,19 +287,31 @@ impl Work {
         Ok(Ticket { slice: id.0, entry })
     }
 
-    /// The live row with that key.
-    pub fn find(&self, id: SliceId, key: &RowKey) -> Result<Option<Found>, Error> {
-        let work = &self.slices[id.0];
-        if let Some(entry) = work.by_key.get(key).map(|&entry| &work.entries[entry]) {
+    /// Whether a row with that key lives. Reads no file.
+    pub fn has(&mut self, id: SliceId, key: &RowKey) -> Result<bool, Error> {
+        let work = &mut self.slices[id.0];
+        match work.pending(key) {
+            Some(entry) => Ok(entry.row.is_some()),
+            None => Ok(work.stored()?.reader().seq_of(key)?.is_some()),
+        }
+    }
+
+    /// The live row with that key. `upcoming` are those that the statement looks for next.
+    pub async fn find(
+        &mut self,
+        id: SliceId,
+        key: &RowKey,
+        upcoming: &[RowKey],
+    ) -> Result<Option<Found>, Error> {
+        let work = &mut self.slices[id.0];
+        if let Some(entry) = work.pending(key) {
             return Ok(entry.row.clone().map(|row| Found { seq: None, row }));
         }
-        let moment = self.moment.as_ref();
-        let moment = moment.ok_or_else(|| Error::internal("a work that reads nothing reads"))?;
-        let found = read_row(&moment.snapshot, &work.table, &work.slice, key)?;
-        Ok(found.map(|(seq, row)| Found {
-            seq: Some(seq),
-            row,
-        }))
+        Ok(work
+            .stored()?
+            .by_key(key, upcoming)
+            .await?
+            .map(Found::stored))
     }
 
     /// Puts `row` in the place of what [`find`](Self::find) gave for the key: nothing, a stored version or a pending
@@ -314,12 +376,53 @@ impl Work {
                 Some(Guard {
                     slice: work.slice.clone(),
                     key,
-                    base: entry.base,
                 })
             };
             work.entries.iter().filter_map(guard).collect::<Vec<_>>()
         };
         self.slices.iter().flat_map(of_slice).collect()
+    }
+
+    /// Whether each of those versions is still the live one.
+    pub fn is_still_live(&self, snapshot: &Snapshot) -> Result<bool, Error> {
+        for work in &self.slices {
+            let reader = work.reader(snapshot);
+            for entry in work.entries.iter().filter(|entry| entry.conditional) {
+                if let Some(key) = &entry.key
+                    && reader.seq_of(key)? != entry.base
+                {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Apply reads no file, but subscribers are told old values: the command has to carry those of cold rows.
+    pub async fn fetch_old_rows(&mut self, carried: Carried) -> Result<(), Error> {
+        let mut bytes = 0;
+        for work in &mut self.slices {
+            let Some(stored) = &mut work.stored else {
+                continue;
+            };
+            let keyed = work.entries.iter().filter(|entry| entry.key.is_some());
+            let versions = keyed.filter_map(|entry| entry.base);
+            let cold = match carried {
+                Carried::Cold => stored.cold_of(versions)?,
+                Carried::All => versions.collect(),
+            };
+            for (index, &seq) in cold.iter().enumerate() {
+                let row = if bytes <= OLD_BYTES_MAX {
+                    stored.by_seq(seq, &cold[index + 1..]).await?
+                } else {
+                    None
+                };
+                bytes += row.as_ref().map_or(0, Row::encoded_bytes);
+                work.cold
+                    .insert(seq, row.filter(|_| bytes <= OLD_BYTES_MAX));
+            }
+        }
+        Ok(())
     }
 
     /// The mutations in order: slice by slice, rows as they were touched first.
@@ -330,18 +433,17 @@ impl Work {
             offsets: Vec::new(),
         };
         let mut next = 0;
-        for work in self.slices {
+        for mut work in self.slices {
+            let omits_old_rows = work.cold.values().any(Option::is_none);
             let mut mutations = Vec::with_capacity(work.entries.len());
             let mut offsets = Vec::with_capacity(work.entries.len());
             for entry in work.entries {
+                let cold = entry.base.and_then(|base| work.cold.remove(&base));
+                let (key, old) = (entry.key.filter(|_| cold.is_some()), cold.flatten());
                 let mutation = match (entry.base, entry.row) {
                     (None, Some(row)) => Mutation::Insert { row },
-                    (Some(old_seq), Some(row)) => Mutation::Update {
-                        old_seq,
-                        old: None,
-                        row,
-                    },
-                    (Some(old_seq), None) => Mutation::Delete { old_seq, old: None },
+                    (Some(old_seq), Some(row)) => Mutation::Update { old_seq, old, row },
+                    (Some(old_seq), None) => Mutation::Delete { old_seq, old, key },
                     (None, None) => {
                         offsets.push(None);
                         continue;
@@ -359,7 +461,7 @@ impl Work {
                 table: work.table.def.number,
                 schema_version: work.table.def.schema_version,
                 scope: work.scope,
-                manifest_version: None,
+                omits_old_rows,
                 mutations,
             });
             sealed.tables.push(work.table);
@@ -377,38 +479,4 @@ pub(crate) fn key_of(table: &Table, row: &Row) -> Result<RowKey, Error> {
         .layouts
         .key_of(row)
         .ok_or_else(|| Error::internal("a row without key"))
-}
-
-/// The live version with that key.
-pub(crate) fn read_row(
-    snapshot: &Snapshot,
-    table: &Table,
-    slice: &Slice,
-    key: &RowKey,
-) -> Result<Option<(SeqId, Row)>, Error> {
-    let Some(seq) = hot::live_seq(snapshot, slice, key)? else {
-        return Ok(None);
-    };
-    let decode = |bytes: &[u8]| row_codec::decode(&table.layouts, bytes);
-    let row = hot::read(snapshot, slice, seq, decode)?.ok_or_else(no_row)?;
-    Ok(Some((seq, row)))
-}
-
-/// The rows to which several keys lead.
-pub(crate) fn read_rows_at(
-    snapshot: &Snapshot,
-    table: &Table,
-    slice: &Slice,
-    seqs: &[SeqId],
-) -> Result<Vec<Row>, Error> {
-    let mut rows = Vec::with_capacity(seqs.len());
-    for row in hot::get_many(snapshot, slice, seqs)? {
-        let row = row.ok_or_else(no_row)?;
-        rows.push(row_codec::decode(&table.layouts, &row)?);
-    }
-    Ok(rows)
-}
-
-fn no_row() -> Error {
-    Error::internal("a key leads to no row")
 }

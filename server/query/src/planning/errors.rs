@@ -110,7 +110,11 @@ fn tell_by_reference(error: &DataFusionError, state: &SessionState, phase: Phase
         }
         DataFusionError::External(inner) => match inner.downcast_ref::<Error>() {
             Some(Error::Sql(own)) => Error::Sql(own.clone()),
-            _ => Error::foreign(error),
+            Some(own) => Error::Shared {
+                code: own.code(),
+                message: own.to_string(),
+            },
+            None => Error::foreign(error),
         },
         other => Error::foreign(other),
     }

@@ -3,13 +3,11 @@
 
 use kalam_engine::Table;
 use kalam_sql::{Bound, ColumnScope, KeyPage, KeyPageRange, ast};
-use kalam_store::hot::KeyRange;
-use kalam_store::{Direction, KeyScan, Slice, Snapshot, key};
+use kalam_store::{Direction, KeyRange, SliceReader, key};
 
 use super::{Conditions, Rows, alias_of};
 use crate::call::Call;
 use crate::dml::returning::Output;
-use crate::dml::work::read_rows_at;
 use crate::error::Error;
 use crate::pushdown::is_ordered_alike;
 use crate::result::Answer;
@@ -52,14 +50,13 @@ impl PageSelect {
     }
 
     /// Reads the rows of a slice; `None` leaves them to the planner.
-    pub fn answer(
+    pub async fn answer(
         &self,
         call: &Call<'_>,
-        snapshot: &Snapshot,
-        table: &Table,
-        slice: &Slice,
+        reader: &SliceReader,
     ) -> Result<Option<Answer>, Error> {
-        let Some(range) = self.page.range(&call.eval())? else {
+        let range = self.page.range(&call.eval())?;
+        let Some(range) = range else {
             return Ok(None);
         };
         let Some(keys) = keys_of(&range).filter(|_| range.limit <= ROWS_MAX) else {
@@ -70,7 +67,7 @@ impl PageSelect {
         } else {
             Direction::Forward
         };
-        let mut scan = KeyScan::new(snapshot, slice, &keys, direction);
+        let mut scan = reader.seqs_of(&keys, direction);
         let mut rows = Rows::new(call, &self.rest, &self.output, 4 << 10);
         let mut rejected = 0;
         while rows.count < range.limit {
@@ -80,10 +77,9 @@ impl PageSelect {
             if seqs.is_empty() {
                 break;
             }
-            for (seq, row) in seqs
-                .iter()
-                .zip(read_rows_at(snapshot, table, slice, &seqs)?)
-            {
+            let found = call.reading(reader.rows_at(&seqs)).await?;
+            for (seq, row) in seqs.iter().zip(found) {
+                let row = row.ok_or_else(|| Error::internal("a key leads to no row"))?;
                 match rows.add(&row, *seq)? {
                     Some(true) => {}
                     Some(false) => rejected += 1,

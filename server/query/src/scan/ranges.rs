@@ -6,13 +6,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kalam_model::SeqId;
-use kalam_store::hot::Direction;
-use kalam_store::{Error, HotScan, Slice, Snapshot};
+use kalam_model::SeqRange;
+use kalam_store::{Direction, Error, SliceReader, Wanted};
 
-use crate::pushdown::SeqRange;
-
-/// Ranges for each partition, if all have as many rows.
+/// Ranges of hot rows for each partition, if all have as many rows.
 const RANGES: u64 = 8;
 
 /// What the partitions of one execution have still to read. A clone shares it.
@@ -37,23 +34,13 @@ impl Ranges {
     /// Ranges for `count` partitions that together have every row of the slice in `range`; `None` if there are too few
     /// rows to part.
     pub fn parted(
-        snapshot: &Snapshot,
-        slice: &Slice,
+        reader: &SliceReader,
+        wanted: &Wanted,
         range: SeqRange,
         count: usize,
     ) -> Result<Option<Self>, Error> {
-        let end = |direction| -> Result<_, Error> {
-            let mut rows = HotScan::new(snapshot, slice, range.first..=range.last, direction);
-            Ok(rows.next()?.map(|(seq, _)| seq))
-        };
-        if range.is_empty() {
-            return Ok(None);
-        }
-        let (Some(first), Some(last)) = (end(Direction::Forward)?, end(Direction::Reverse)?) else {
-            return Ok(None);
-        };
-        let ranges = split(SeqRange { first, last }, RANGES * count as u64);
-        Ok(ranges.map(|ranges| Self::new(ranges.into())))
+        let ranges = reader.parts(wanted, range, RANGES * count as u64)?;
+        Ok((ranges.len() > 1).then(|| Self::new(ranges.into())))
     }
 
     /// The same for another execution.
@@ -73,29 +60,10 @@ impl Ranges {
     }
 }
 
-fn split(range: SeqRange, count: u64) -> Option<Vec<SeqRange>> {
-    let SeqRange { first, last } = range;
-    let step = (last.0 - first.0) / count;
-    if step == 0 {
-        return None;
-    }
-    let part = |index| {
-        let from = first.0 + index * step;
-        let to = if index + 1 == count {
-            last.0
-        } else {
-            from + step - 1
-        };
-        SeqRange {
-            first: SeqId(from),
-            last: SeqId(to),
-        }
-    };
-    Some((0..count).map(part).collect())
-}
-
 #[cfg(test)]
 mod tests {
+    use kalam_model::SeqId;
+
     use super::*;
 
     fn range(first: u64, last: u64) -> SeqRange {
@@ -103,26 +71,6 @@ mod tests {
             first: SeqId(first),
             last: SeqId(last),
         }
-    }
-
-    #[test]
-    fn every_number_is_in_one_range() {
-        for (first, last, count) in [(5, 1_004, 8), (0, u64::MAX, 3), (7, 15, 8), (1, 97, 5)] {
-            let ranges = split(range(first, last), count).unwrap();
-            assert_eq!(ranges.len() as u64, count);
-            let mut next = first;
-            for part in ranges {
-                assert_eq!(part.first.0, next);
-                assert!(part.last >= part.first);
-                next = part.last.0.wrapping_add(1);
-            }
-            assert_eq!(next, last.wrapping_add(1));
-        }
-    }
-
-    #[test]
-    fn a_few_rows_are_not_parted() {
-        assert!(split(range(10, 17), 8).is_none());
     }
 
     #[test]

@@ -9,15 +9,17 @@ use crate::error::Error;
 use crate::names::World;
 
 /// The key of each table.
-const KEYS: [(&str, &[&str]); 14] = [
+const KEYS: [(&str, &[&str]); 16] = [
     ("audit_log", &["audit_id"]),
     (
         "columns",
         &["namespace_id", "table_name", "version", "column_id"],
     ),
     ("datatypes", &["sql_name"]),
+    ("jobs", &["job_id"]),
     ("live", &["live_id"]),
     ("live_queries", &["live_id"]),
+    ("manifest", &["namespace_id", "table_name", "scope"]),
     ("namespaces", &["namespace_id"]),
     ("schemas", &["table_id", "schema_version"]),
     ("sessions", &["session_id"]),

@@ -1,6 +1,7 @@
 //! `system.stats`: what the server holds, as name and value.
 
 use kalam_link_core::{DataType, Value};
+use kalam_segment::Files;
 
 use super::{Rows, SYSTEM, ServerTable, text};
 use crate::error::Error;
@@ -44,6 +45,15 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
         ("tombstones_estimate", store.tombstones.to_string()),
         ("stream_rows_estimate", store.stream_rows.to_string()),
         ("snapshots", store.snapshots.to_string()),
+        (
+            "segment_cache_bytes",
+            world
+                .engine
+                .store()
+                .files()
+                .map_or(0, Files::cached_bytes)
+                .to_string(),
+        ),
     ];
     Ok(metrics
         .into_iter()

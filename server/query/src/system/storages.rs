@@ -1,14 +1,13 @@
 //! `system.storages`: where cold rows may go. `local` always exists.
 
 use kalam_link_core::{DataType, Value};
-use kalam_model::TableOptions;
+use kalam_model::{StorageDef, StorageKind, TableOptions, Templates};
+use kalam_segment::Files;
+use kalam_store::meta::STORAGES;
 
-use super::{Rows, SYSTEM, ServerTable, text};
+use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
 use crate::error::Error;
 use crate::names::World;
-
-/// The setting that tells where the server keeps its data.
-const DATA_DIR_SETTINGS: [&str; 3] = ["data_dir", "storage.data_dir", "server.data_dir"];
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -29,21 +28,47 @@ pub(super) const TABLE: ServerTable = ServerTable {
 };
 
 fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let data_dir = world
-        .facts
-        .settings
-        .iter()
-        .find(|setting| DATA_DIR_SETTINGS.contains(&setting.name.as_str()));
-    Ok(vec![vec![
+    let folder = world
+        .engine
+        .store()
+        .files()
+        .ok()
+        .and_then(Files::local_folder);
+    let templates = Templates::default();
+    let local = vec![
         text(TableOptions::LOCAL_STORAGE),
         text("Local"),
         text("the server's own disk"),
-        text("filesystem"),
-        data_dir.map_or(Value::Null, |setting| text(&setting.value)),
+        text(StorageKind::Filesystem.as_str()),
+        optional_text(folder.map(|folder| folder.to_string_lossy())),
+        Value::Null,
+        text(templates.shared),
+        text(templates.user),
         Value::Null,
         Value::Null,
-        Value::Null,
-        Value::Null,
-        Value::Null,
-    ]])
+    ];
+    Ok([local]
+        .into_iter()
+        .chain(STORAGES.all(&world.snapshot)?.into_iter().map(row))
+        .collect())
+}
+
+/// Without the credentials.
+fn row(def: StorageDef) -> Vec<Value> {
+    let mut config = serde_json::json!(def.config);
+    if let Some(keys) = config.as_object_mut() {
+        keys.retain(|_, value| !value.is_null());
+    }
+    vec![
+        text(&def.id),
+        text(def.name.unwrap_or(def.id)),
+        optional_text(def.description),
+        text(def.kind.as_str()),
+        text(def.base),
+        Value::Json(config.to_string()),
+        text(def.templates.shared),
+        text(def.templates.user),
+        time(def.created_at),
+        time(def.updated_at),
+    ]
 }

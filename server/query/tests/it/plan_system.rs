@@ -79,8 +79,8 @@ async fn system_tables_tell_what_exists() {
             r#"[["default","0"],["shop","2"]]"#,
         ),
         (
-            "SELECT storage_id, base_directory FROM system.storages",
-            r#"[["local","/data"]]"#,
+            "SELECT storage_id, storage_type FROM system.storages",
+            r#"[["local","filesystem"]]"#,
         ),
         (
             "SELECT value FROM system.settings WHERE name = 'data_dir'",

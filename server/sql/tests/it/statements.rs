@@ -570,28 +570,12 @@ fn what_is_not_built_is_named() {
         ),
         ("DROP INDEX IF EXISTS i", "DROP INDEX"),
         ("SHOW INDEXES FOR TABLE t", "SHOW INDEXES"),
-        ("SHOW MANIFEST", "SHOW MANIFEST"),
-        ("SHOW MANIFEST FOR TABLE ns.t", "SHOW MANIFEST"),
         (
             "CREATE API KEY 'k' FOR 'u' EXPIRES '2030-01-01'",
             "CREATE API KEY",
         ),
         ("DROP API KEY 'k'", "DROP API KEY"),
         ("SHOW API KEYS", "SHOW API KEYS"),
-        ("ALTER USER 'u' SET STORAGE s3", "ALTER USER … SET STORAGE"),
-        (
-            "CREATE STORAGE s TYPE 's3' BUCKET 'b' CREDENTIALS '{}'",
-            "CREATE STORAGE",
-        ),
-        ("ALTER STORAGE s SET NAME 'n'", "ALTER STORAGE"),
-        ("DROP STORAGE IF EXISTS s", "DROP STORAGE"),
-        ("SHOW STORAGES", "SHOW STORAGES"),
-        ("STORAGE CHECK s EXTENDED", "STORAGE CHECK"),
-        ("STORAGE FLUSH TABLE ns.t", "STORAGE FLUSH TABLE"),
-        ("STORAGE FLUSH ALL IN NAMESPACE ns", "STORAGE FLUSH ALL"),
-        ("STORAGE COMPACT TABLE ns.t", "STORAGE COMPACT TABLE"),
-        ("STORAGE COMPACT ALL", "STORAGE COMPACT ALL"),
-        ("KILL JOB 'x'", "KILL JOB"),
         ("KILL QUERY 'x'", "KILL QUERY"),
         ("BACKUP DATABASE TO '/x'", "BACKUP DATABASE"),
         ("RESTORE DATABASE FROM '/x'", "RESTORE DATABASE"),
@@ -630,7 +614,7 @@ fn a_batch_is_read_as_a_whole() {
         format!("{} {error}", error.code()),
         "BATCH_PARSE_ERROR Statement 3 failed: expected a statement, found `SELEC` at line 3, column 3"
     );
-    let error = parse("SELECT 1; STORAGE FLUSH TABLE t; SELECT * FROM t FOR UPDATE").unwrap_err();
+    let error = parse("SELECT 1; CLUSTER STATUS; SELECT * FROM t FOR UPDATE").unwrap_err();
     assert_eq!(
         format!("{} {error}", error.code()),
         "UNSUPPORTED Statement 3 failed: FOR UPDATE is not supported"
@@ -682,4 +666,19 @@ fn unnest_is_a_table_function() {
         )
         .contains("UNNEST")
     );
+}
+
+#[test]
+fn credentials_of_a_storage_are_never_shown() {
+    for text in [
+        "CREATE STORAGE s TYPE s3 BUCKET 'b' CREDENTIALS 'hush'",
+        "CREATE STORAGE s TYPE 's3' 'hush'",
+        "CREATE STORAGE s CREDENTIALS \"hush\"",
+        "CREATE STORAGE s CREDENTIALS 'hush' CREDENTIALS 'hush'",
+        "ALTER STORAGE s SET CREDENTIALS = 'hush', NAME 'n' SET CONFIG '{}'",
+        "ALTER STORAGE s SET CREDENTIALS hush",
+    ] {
+        let shown = format!("{:?}", parse(text));
+        assert!(!shown.contains("hush"), "{shown}");
+    }
 }

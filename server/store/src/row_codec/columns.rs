@@ -128,6 +128,13 @@ impl ColumnBuilders {
     }
 }
 
+/// A column in which every row has the same value, which is of that type.
+pub(crate) fn repeated(value: &Value, data_type: DataType, rows: usize) -> Result<ArrayRef, Error> {
+    let mut builder = Builder::new(data_type, rows);
+    (0..rows).try_for_each(|_| builder.append_value(value))?;
+    builder.finish()
+}
+
 enum Builder {
     Boolean(BooleanBuilder),
     SmallInt(Int16Builder),

@@ -2,6 +2,7 @@
 
 mod access;
 mod changes;
+mod cold;
 mod encoding;
 mod endings;
 mod filters;

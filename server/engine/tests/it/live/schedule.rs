@@ -13,7 +13,7 @@ use kalam_link_core::time::Millis;
 
 use super::observer::Observer;
 use super::queries::{Item, Name, Query, queries};
-use super::world::{Bug, World};
+use super::world::{Bug, Tiers, World};
 use crate::support::Random;
 
 /// Schedules that happen to one set of tables, one after the other.
@@ -36,6 +36,7 @@ const CLOCK_LATE_MS_MAX: u64 = 20_000;
 pub struct Statistics {
     pub quiet_points: u64,
     pub writes: u64,
+    pub segments: u64,
     pub cuts: u64,
     pub restarts: u64,
     pub overflows: u64,
@@ -68,14 +69,16 @@ impl Statistics {
 pub struct Worlds {
     first_seed: u64,
     bug: Option<Bug>,
+    tiers: Tiers,
     pub statistics: Statistics,
 }
 
 impl Worlds {
-    pub fn new(first_seed: u64, bug: Option<Bug>) -> Self {
+    pub fn new(first_seed: u64, bug: Option<Bug>, tiers: Tiers) -> Self {
         Self {
             first_seed,
             bug,
+            tiers,
             statistics: Statistics::default(),
         }
     }
@@ -84,7 +87,7 @@ impl Worlds {
     pub fn run(&mut self, schedules: u64) -> Result<(), String> {
         for number in 0..schedules.div_ceil(PER_WORLD) {
             let seed = self.first_seed + number;
-            let mut world = World::new(seed, self.bug);
+            let mut world = World::new(seed, self.bug, self.tiers);
             for schedule in 0..PER_WORLD {
                 let at = format!("world {seed}, schedule {schedule}");
                 let seed = (seed << 8) + schedule;
@@ -168,6 +171,8 @@ impl<'a> Run<'a> {
         for _ in 0..ROUNDS {
             for _ in 0..=self.random.below(ACTIONS_MAX) {
                 self.act();
+                let now = self.wire.now();
+                self.statistics.segments += self.wire.peer.work_on_segments(now);
                 self.see()?;
             }
             self.settle()?;

@@ -1,6 +1,8 @@
 //! The server's side: tables in a store in memory, what is committed to them, and connections whose jobs and answers
 //! take their time.
 
+mod segments;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -17,13 +19,15 @@ use kalam_link_core::session::ConnectionId;
 use kalam_link_core::testing::{self, PeerOutput};
 use kalam_link_core::time::Millis;
 use kalam_model::{
-    AccessLevel, Applied, Caller, ColumnDef, ColumnId, Command, DataType, MetaCommand, Mutation,
-    Namespace, Row, Scope, SeqId, TableDef, TableKind, TableNumber, Timestamp, Value,
+    AccessLevel, Applied, Begun, Caller, ColumnDef, ColumnId, Command, DataType, MetaCommand,
+    Mutation, Namespace, Row, Scope, SeqId, TableDef, TableKind, TableNumber, Timestamp, Value,
 };
-use kalam_store::{Direction, HotScan, Slice, Store, StreamScan, Sync, row_codec, stream};
+use kalam_store::{Snapshot, Store, Sync, stream};
 
 use super::queries::{Item, Name};
-use crate::support::{Random, START_MS, alice, altered, table_def, table_write, user, write};
+use crate::support::{
+    Random, START_MS, alice, altered, rows_at, table_def, table_write, user, write,
+};
 
 /// Lifetime of an event.
 const TTL_SECONDS: u32 = 5;
@@ -57,7 +61,19 @@ pub enum Bug {
     NewRowOnly,
 }
 
+/// Whether rows go into segments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Tiers {
+    Hot,
+    HotAndCold,
+}
+
 pub struct World {
+    tiers: Tiers,
+    /// What the USER and the SHARED table must hold.
+    model: BTreeMap<Name, BTreeMap<SeqId, Row>>,
+    /// Segments that are being made, with the rows of their beginning.
+    begun: BTreeMap<Name, (Begun, Snapshot)>,
     pub store: Store,
     applier: Applier,
     live: Arc<Live>,
@@ -123,13 +139,18 @@ fn definition(name: &str, kind: TableKind) -> TableDef {
 }
 
 impl World {
-    pub fn new(seed: u64, bug: Option<Bug>) -> Self {
+    pub fn new(seed: u64, bug: Option<Bug>, tiers: Tiers) -> Self {
         let store = Store::open_in_memory().unwrap();
         let applier = Applier::load(&store).unwrap();
         let live = Live::detached(store.clone(), &applier);
         let mut world = Self {
             store,
             applier,
+            tiers,
+            model: [Name::Notes, Name::Board]
+                .map(|name| (name, BTreeMap::new()))
+                .into(),
+            begun: BTreeMap::new(),
             live,
             options: Arc::new(OPTIONS),
             connections: BTreeMap::new(),
@@ -238,27 +259,16 @@ impl World {
 
     /// The visible rows, in commit order, to a clock that is late.
     pub fn rows(&self, name: Name, now: Millis, late_ms: u64) -> Vec<(SeqId, Item)> {
-        let table = self.table(name);
-        let slice = Slice::new(table.def.number, &Self::scope(name));
-        let snapshot = self.store.snapshot();
-        let mut found = Vec::new();
-        let mut take = |seq, bytes: &[u8]| {
-            let row = row_codec::decode(&table.layouts, bytes).unwrap();
-            found.push((seq, item(&row)));
-        };
-        if name == Name::Events {
-            let floor = stream::visible_floor(TTL_SECONDS, self.time(now).minus_ms(late_ms));
-            let mut scan = StreamScan::new(&snapshot, &slice, floor, Direction::Forward).unwrap();
-            while let Some((seq, bytes)) = scan.next().unwrap() {
-                take(seq, bytes);
-            }
-        } else {
-            let mut scan = HotScan::new(&snapshot, &slice, .., Direction::Forward);
-            while let Some((seq, bytes)) = scan.next().unwrap() {
-                take(seq, bytes);
-            }
+        if let Some(rows) = self.model.get(&name) {
+            return rows.iter().map(|(seq, row)| (*seq, item(row))).collect();
         }
-        found
+        let events = rows_at(
+            &self.store,
+            &self.table(name),
+            &Self::scope(name),
+            self.time(now).minus_ms(late_ms),
+        );
+        events.iter().map(|(seq, row)| (*seq, item(row))).collect()
     }
 
     /// One command with a few changes of one table.
@@ -275,7 +285,11 @@ impl World {
             mutations.push(match old.next() {
                 Some((old_seq, _)) if self.random.below(3) == 0 => {
                     let (old_seq, old) = (*old_seq, None);
-                    Mutation::Delete { old_seq, old }
+                    Mutation::Delete {
+                        old_seq,
+                        old,
+                        key: None,
+                    }
                 }
                 Some((old_seq, _)) if name != Name::Events => {
                     let (old_seq, old) = (*old_seq, None);
@@ -286,6 +300,7 @@ impl World {
         }
         let mut part = table_write(table.def.number, &Self::scope(name), mutations);
         part.schema_version = table.def.schema_version;
+        self.foresee(name, &mut part, self.time(now));
         let command = write(self.time(now), vec![part]);
         self.commit(vec![Command::Write(command)], now);
     }
@@ -315,6 +330,14 @@ impl World {
         self.history.entry(name).or_default().0 += 1;
         let def = &self.table(name).def;
         let table = altered(def, &format!("extra{}", def.schema_version));
+        for row in self
+            .model
+            .get_mut(&name)
+            .into_iter()
+            .flat_map(BTreeMap::values_mut)
+        {
+            row.0.push(table.columns.last().unwrap().initial.clone());
+        }
         self.define(Command::Meta(MetaCommand::AlterTable { table }));
     }
 

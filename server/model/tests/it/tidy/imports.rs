@@ -11,7 +11,7 @@ struct Allowed {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [Allowed; 10] = [
+const TABLE: [Allowed; 11] = [
     Allowed {
         package: "kalam-link-core",
         ours: &[],
@@ -38,13 +38,31 @@ const TABLE: [Allowed; 10] = [
         heavy: &["sqlparser"],
     },
     Allowed {
+        package: "kalam-segment",
+        ours: &["kalam-model"],
+        heavy: &[
+            "arrow",
+            "parquet",
+            "object_store",
+            "reqwest",
+            "tokio",
+            "futures",
+        ],
+    },
+    Allowed {
         package: "kalam-store",
-        ours: &["kalam-link-core", "kalam-model"],
-        heavy: &["rocksdb", "arrow", "parquet", "object_store"],
+        ours: &["kalam-link-core", "kalam-model", "kalam-segment"],
+        heavy: &["rocksdb", "arrow"],
     },
     Allowed {
         package: "kalam-engine",
-        ours: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
+        ours: &[
+            "kalam-link-core",
+            "kalam-model",
+            "kalam-sql",
+            "kalam-segment",
+            "kalam-store",
+        ],
         heavy: &["tokio"],
     },
     Allowed {
@@ -53,6 +71,7 @@ const TABLE: [Allowed; 10] = [
             "kalam-link-core",
             "kalam-model",
             "kalam-sql",
+            "kalam-segment",
             "kalam-store",
             "kalam-engine",
         ],
@@ -64,6 +83,7 @@ const TABLE: [Allowed; 10] = [
             "kalam-link-core",
             "kalam-model",
             "kalam-sql",
+            "kalam-segment",
             "kalam-store",
             "kalam-engine",
             "kalam-query",
@@ -161,6 +181,47 @@ fn imports_point_downwards_only() {
         }
     }
     check(&violations);
+}
+
+/// Files under these folders that use one of these words.
+fn uses(folders: &[&str], words: &[&str]) -> Vec<String> {
+    let mut found = Vec::new();
+    for file in files(&["rs"])
+        .iter()
+        .filter(|file| folders.iter().any(|folder| file.path.starts_with(folder)))
+    {
+        let is_used = |word: &&&str| {
+            file.text
+                .match_indices(**word)
+                .any(|(at, _)| !file.text[..at].ends_with(char::is_alphanumeric))
+        };
+        found.extend(
+            words
+                .iter()
+                .filter(is_used)
+                .map(|word| format!("{} uses {word}", file.path)),
+        );
+    }
+    found
+}
+
+#[test]
+fn i14_queries_and_live_loads_do_not_know_where_a_row_lies() {
+    check(&uses(
+        &["server/query/src", "server/engine/src/live"],
+        &[
+            "hot::",
+            "HotScan",
+            "KeyScan::new",
+            "StreamScan",
+            "row_codec",
+        ],
+    ));
+}
+
+#[test]
+fn no_statement_imports_the_executor() {
+    check(&uses(&["server/query/src"], &["crate::executor"]));
 }
 
 #[test]

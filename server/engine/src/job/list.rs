@@ -1,0 +1,207 @@
+//! The jobs of this run, for `system.jobs` and KILL JOB. They are in memory only: after a restart the data says what is left
+//! to do.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use kalam_model::{ErrorCode, SeqId, Timestamp};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::error::Error;
+
+/// Jobs that are remembered, and that statements may leave waiting.
+const JOBS_MAX: usize = 1_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobKind {
+    Flush,
+    Compact,
+    Check,
+}
+
+impl JobKind {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Flush => "flush",
+            Self::Compact => "compact",
+            Self::Check => "check",
+        }
+    }
+
+    const fn prefix(self) -> &'static str {
+        match self {
+            Self::Flush => "FL",
+            Self::Compact => "CO",
+            Self::Check => "CK",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobStatus {
+    Queued,
+    Running,
+    /// All that is left waits for a storage.
+    Retrying,
+    Completed,
+    Failed,
+    Cancelled,
+}
+
+impl JobStatus {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Queued => "queued",
+            Self::Running => "running",
+            Self::Retrying => "retrying",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+}
+
+/// A job at one moment.
+#[derive(Clone, Debug)]
+pub struct JobInfo {
+    pub id: String,
+    pub kind: JobKind,
+    pub status: JobStatus,
+    /// A JSON object.
+    pub parameters: serde_json::Value,
+    /// From 0 to 1.
+    pub progress: f64,
+    /// Rows that left RocksDB.
+    pub flushed_rows: u64,
+    /// Files that were written or checked, and their bytes.
+    pub files: u64,
+    pub bytes: u64,
+    /// Path and finding of each segment that cannot be read, by its name.
+    pub damaged: BTreeMap<SeqId, (String, String)>,
+    /// Why it has failed or waits. For administrators.
+    pub error: Option<(ErrorCode, String)>,
+    pub created_at: Timestamp,
+    pub started_at: Option<Timestamp>,
+    pub finished_at: Option<Timestamp>,
+}
+
+/// One job. Clones share it.
+#[derive(Clone)]
+pub struct Job(watch::Sender<JobInfo>);
+
+impl Job {
+    #[must_use]
+    pub fn info(&self) -> JobInfo {
+        self.read(JobInfo::clone)
+    }
+
+    /// Waits until the job has ended, or can only wait for a storage.
+    pub async fn settled(&self) -> JobInfo {
+        let is_settled =
+            |info: &JobInfo| !matches!(info.status, JobStatus::Queued | JobStatus::Running);
+        self.0
+            .subscribe()
+            .wait_for(is_settled)
+            .await
+            .expect("the job itself is a sender")
+            .clone()
+    }
+
+    pub(super) fn read<T>(&self, read: impl FnOnce(&JobInfo) -> T) -> T {
+        read(&self.0.borrow())
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.read(|info| info.finished_at.is_some())
+    }
+
+    /// False, and nothing changes, if the job has ended.
+    pub(super) fn update(&self, change: impl FnOnce(&mut JobInfo)) -> bool {
+        self.0
+            .send_if_modified(|info| info.finished_at.is_none().then(|| change(info)).is_some())
+    }
+
+    pub(super) fn end(&self, status: JobStatus, error: Option<(ErrorCode, String)>) -> bool {
+        self.update(|info| {
+            (info.status, info.error, info.finished_at) = (status, error, Some(Timestamp::now()));
+            if status == JobStatus::Completed {
+                info.progress = 1.0;
+            }
+        })
+    }
+
+    pub(super) fn fail(&self, error: &Error) {
+        self.end(
+            JobStatus::Failed,
+            Some((error.code(), error.for_administrators())),
+        );
+    }
+}
+
+/// The newest jobs, oldest first.
+#[derive(Default)]
+pub struct Jobs(Mutex<VecDeque<Job>>);
+
+impl Jobs {
+    #[must_use]
+    pub fn all(&self) -> Vec<JobInfo> {
+        self.0.lock().iter().map(Job::info).collect()
+    }
+
+    /// The job stops within a few thousand rows. What it has done stays.
+    pub fn kill(&self, id: &str) -> Result<(), Error> {
+        match self
+            .0
+            .lock()
+            .iter()
+            .find(|job| job.read(|info| info.id == id))
+        {
+            Some(job) if job.end(JobStatus::Cancelled, None) => Ok(()),
+            Some(_) => Err(Error::JobEnded(id.to_owned())),
+            None => Err(Error::JobNotFound(id.to_owned())),
+        }
+    }
+
+    /// Tables have two automatic jobs each at most, which need not ask.
+    pub(super) fn check_room(&self) -> Result<(), Error> {
+        let unfinished = self.0.lock().iter().filter(|job| !job.has_ended()).count();
+        if unfinished < JOBS_MAX {
+            Ok(())
+        } else {
+            Err(Error::TooManyJobs)
+        }
+    }
+
+    pub(super) fn add(&self, kind: JobKind, parameters: serde_json::Value) -> Result<Job, Error> {
+        let random = getrandom::u64().map_err(|_| Error::Random)?;
+        let mut jobs = self.0.lock();
+        while jobs.len() >= JOBS_MAX
+            && let Some(oldest_ended) = jobs.iter().position(Job::has_ended)
+        {
+            jobs.remove(oldest_ended);
+        }
+        let job = Job(watch::Sender::new(JobInfo {
+            id: format!("{}-{:012x}", kind.prefix(), random >> 16),
+            kind,
+            status: JobStatus::Queued,
+            parameters,
+            progress: 0.0,
+            flushed_rows: 0,
+            files: 0,
+            bytes: 0,
+            damaged: BTreeMap::new(),
+            error: None,
+            created_at: Timestamp::now(),
+            started_at: None,
+            finished_at: None,
+        }));
+        jobs.push_back(job.clone());
+        Ok(job)
+    }
+
+    pub(super) fn fail_unfinished(&self, error: &Error) {
+        self.0.lock().iter().for_each(|job| job.fail(error));
+    }
+}

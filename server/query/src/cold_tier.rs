@@ -1,0 +1,236 @@
+//! The statements of the cold tier, all of which are for administrators. Those that start a job wait for its end.
+
+use std::sync::Arc;
+
+use kalam_engine::{JobInfo, JobStatus, Order, Table};
+use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_model::TableKind;
+use kalam_sql::storage::{StorageStatement, Tables};
+use serde_json::json;
+
+use crate::call::Call;
+use crate::ddl::{namespaces, storages, tables};
+use crate::error::Error;
+use crate::result::{self, Answer};
+use crate::system::{self, manifest, natural};
+use crate::{encode, read, users};
+
+pub(crate) async fn run(call: &Call<'_>, statement: &StorageStatement) -> Result<Answer, Error> {
+    use StorageStatement as S;
+    users::require_admin(call, "manage storages and jobs")?;
+    match statement {
+        S::Create {
+            id,
+            if_exists,
+            clauses,
+        } => storages::create(call, id, *if_exists, clauses).await,
+        S::Alter { id, clauses } => storages::alter(call, id, clauses).await,
+        S::TakeLease { id } => storages::take_lease(call, id).await,
+        S::Drop { id, if_exists } => storages::remove(call, id, *if_exists).await,
+        S::ShowStorages => {
+            let query =
+                kalam_sql::parse_query("SELECT * FROM system.storages ORDER BY storage_id")?;
+            read::collect(
+                call,
+                call.inner
+                    .planner
+                    .select(call.caller, &query, &call.context())
+                    .await?,
+            )
+            .await
+        }
+        S::Check { id } => Ok(findings(call, &[probe(call, id).await?])),
+        S::CheckExtended { id } => check_files(call, id).await,
+        S::Discard { id, file } => {
+            storages::require(call, id)?;
+            let rows = call
+                .inner
+                .engine
+                .cold()
+                .discard(id.clone(), file.clone())
+                .await
+                .map_err(Error::Storage)?;
+            call.audit("DISCARD_FILE", &format!("{id}: {file}"), "success")
+                .await?;
+            Ok(Answer {
+                row_count: rows,
+                ..call.message(format!("Deleted {rows} row(s) of the damaged file"))
+            })
+        }
+        S::Flush(tables) => rewrite(call, Order::Flush, tables).await,
+        S::Compact(tables) => rewrite(call, Order::Compact, tables).await,
+        S::ShowManifest(tables) => show_manifest(call, tables).await,
+        S::KillJob { id } => {
+            call.inner.engine.cold().jobs().kill(id)?;
+            call.audit("KILL_JOB", id, "success").await?;
+            Ok(call.message(format!("Job '{id}' cancelled")))
+        }
+    }
+}
+
+fn tables_of(call: &Call<'_>, meant: &Tables) -> Result<Vec<Arc<Table>>, Error> {
+    let catalog = call.catalog();
+    let has_segments = |table: &&Arc<Table>| table.def.kind != TableKind::Stream;
+    Ok(match meant {
+        Tables::One(reference) => match tables::changeable(call, reference)? {
+            table if has_segments(&&table) => vec![table],
+            table => {
+                return Err(Error::WrongKind {
+                    name: table.def.id.to_string(),
+                    actual: table.def.kind.as_str(),
+                    expected: "USER or SHARED",
+                });
+            }
+        },
+        Tables::In(name) => catalog
+            .tables_in(&namespaces::visible(&catalog, call.caller, name)?)
+            .filter(has_segments)
+            .cloned()
+            .collect(),
+        Tables::All => catalog.tables().filter(has_segments).cloned().collect(),
+    })
+}
+
+/// STORAGE FLUSH and STORAGE COMPACT.
+async fn rewrite(call: &Call<'_>, order: Order, meant: &Tables) -> Result<Answer, Error> {
+    let job = run_job(call, order, meant).await?;
+    let fields = result::fields(&[
+        ("job_id", DataType::Text),
+        ("flushed_rows", DataType::BigInt),
+        ("files", DataType::BigInt),
+        ("bytes", DataType::BigInt),
+    ]);
+    let row = vec![
+        Value::Text(job.id),
+        natural(job.flushed_rows),
+        natural(job.files),
+        natural(job.bytes),
+    ];
+    Ok(result::rows(&call.caller.user, fields, &[row]))
+}
+
+/// Succeeds only if the job is completed. One that takes too long, or waits for its storage, goes on without the statement.
+async fn run_job(call: &Call<'_>, order: Order, meant: &Tables) -> Result<JobInfo, Error> {
+    let tables = tables_of(call, meant)?;
+    let parameters = match (&order, meant) {
+        (Order::Check { storage }, _) => json!({"storage": storage}),
+        (_, Tables::One(_)) => json!({"table": tables[0].def.id.to_string()}),
+        (_, Tables::In(namespace)) => json!({"namespace": namespace}),
+        (_, Tables::All) => json!({}),
+    };
+    let job = call.inner.engine.cold().order(
+        order,
+        tables.iter().map(|table| table.def.number).collect(),
+        parameters,
+    )?;
+    let info = call
+        .within(job.settled())
+        .await
+        .unwrap_or_else(|_| job.info());
+    let (code, state) = match (info.status, &info.error) {
+        (JobStatus::Completed, _) => return Ok(info),
+        (JobStatus::Cancelled, _) => (ErrorCode::SqlExecutionError, "was cancelled".to_owned()),
+        (JobStatus::Failed, Some((code, cause))) => (*code, format!("failed: {cause}")),
+        (JobStatus::Retrying, Some((code, cause))) => {
+            (*code, format!("waits and tries again: {cause}"))
+        }
+        _ => (
+            ErrorCode::StatementTimeout,
+            format!("goes on, but {}", call.timeout()),
+        ),
+    };
+    Err(Error::Job {
+        id: info.id,
+        code,
+        state,
+    })
+}
+
+/// The first row of STORAGE CHECK.
+async fn probe(call: &Call<'_>, id: &str) -> Result<Vec<Value>, Error> {
+    use kalam_segment::Error::NoLease;
+    storages::require(call, id)?;
+    let (status, message) = match call
+        .within(call.inner.engine.cold().probe(id.to_owned()))
+        .await?
+    {
+        Ok(()) => (
+            "healthy",
+            "a file was written, moved, read, listed and removed".to_owned(),
+        ),
+        Err(error) => match error.of_files() {
+            Some(NoLease { .. }) => ("read_only", error.for_administrators()),
+            Some(_) => ("unavailable", error.for_administrators()),
+            None => return Err(error.into()),
+        },
+    };
+    Ok(finding(id, status, None, message))
+}
+
+async fn check_files(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
+    let mut rows = vec![probe(call, id).await?];
+    let job = run_job(
+        call,
+        Order::Check {
+            storage: id.to_owned(),
+        },
+        &Tables::All,
+    )
+    .await?;
+    rows.push(finding(
+        id,
+        "verified",
+        None,
+        format!(
+            "{} file(s) with {} bytes match their checksums",
+            job.files, job.bytes
+        ),
+    ));
+    rows.extend(
+        job.damaged
+            .into_values()
+            .map(|(file, message)| finding(id, "damaged", Some(file), message)),
+    );
+    Ok(findings(call, &rows))
+}
+
+fn finding(id: &str, status: &str, file: Option<String>, message: String) -> Vec<Value> {
+    [
+        Some(id.to_owned()),
+        Some(status.to_owned()),
+        file,
+        Some(message),
+    ]
+    .map(system::optional_text)
+    .into()
+}
+
+fn findings(call: &Call<'_>, rows: &[Vec<Value>]) -> Answer {
+    let fields = result::fields(
+        &["storage_id", "status", "file", "message"].map(|name| (name, DataType::Text)),
+    );
+    result::rows(&call.caller.user, fields, rows)
+}
+
+/// Unlike a filter on `system.manifest`, it looks at no other table.
+async fn show_manifest(call: &Call<'_>, meant: &Tables) -> Result<Answer, Error> {
+    let mut pages = manifest::Pages::new(call.inner.engine.snapshot(), tables_of(call, meant)?);
+    let (mut encoded, mut count) = (Vec::new(), 0);
+    loop {
+        let (page, rest) = call
+            .blocking(move || Ok((pages.next_page()?, pages)))
+            .await?;
+        let Some(page) = page else {
+            let answer = result::encoded_rows(
+                &call.caller.user,
+                result::fields(manifest::COLUMNS),
+                encoded,
+                count,
+            );
+            return result::admitted(answer, &call.inner.unsent);
+        };
+        encode::json_value_rows(&page, &mut encoded);
+        (pages, count) = (rest, count + page.len() as u64);
+        call.room.check(count, encoded.len())?;
+    }
+}

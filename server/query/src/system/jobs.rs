@@ -1,0 +1,69 @@
+//! `system.jobs`: the flushes, compactions and checks of this run.
+
+use kalam_engine::JobInfo;
+use kalam_link_core::{DataType, Value};
+use serde_json::json;
+
+use super::{Rows, SYSTEM, ServerTable, optional_text, optional_time, text, time};
+use crate::error::Error;
+use crate::names::World;
+
+pub(super) const TABLE: ServerTable = ServerTable {
+    namespace: SYSTEM,
+    name: "jobs",
+    columns: &[
+        ("job_id", DataType::Text),
+        ("job_type", DataType::Text),
+        ("status", DataType::Text),
+        ("parameters", DataType::Json),
+        ("result", DataType::Json),
+        ("message", DataType::Text),
+        ("error_message", DataType::Text),
+        ("progress", DataType::Double),
+        ("created_at", DataType::DateTime),
+        ("started_at", DataType::DateTime),
+        ("finished_at", DataType::DateTime),
+        ("node_id", DataType::Text),
+        ("leader_node_id", DataType::Text),
+    ],
+    rows: Rows::All(rows),
+};
+
+fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    Ok(world
+        .engine
+        .cold()
+        .jobs()
+        .all()
+        .into_iter()
+        .map(|job| row(job, world))
+        .collect())
+}
+
+/// What a storage has answered is for administrators; a service sees the code.
+fn row(job: JobInfo, world: &World<'_>) -> Vec<Value> {
+    let node = text(world.engine.snowflakes().node().to_string());
+    let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();
+    let result = json!({"flushed_rows": job.flushed_rows, "files": job.files, "bytes": job.bytes, "damaged": damaged});
+    vec![
+        text(job.id),
+        text(job.kind.as_str()),
+        text(job.status.as_str()),
+        Value::Json(job.parameters.to_string()),
+        Value::Json(result.to_string()),
+        text(format!("{} file(s), {} bytes", job.files, job.bytes)),
+        optional_text(job.error.map(|(code, cause)| {
+            if world.caller.role.is_admin() {
+                cause
+            } else {
+                code.to_string()
+            }
+        })),
+        Value::Double(job.progress),
+        time(job.created_at),
+        optional_time(job.started_at),
+        optional_time(job.finished_at),
+        node.clone(),
+        node,
+    ]
+}

@@ -1,0 +1,77 @@
+//! Parsed footers and blocks of files, all with their checksums compared, within one limit of bytes.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kalam_model::{Segment, SeqId};
+
+use crate::footer::{BLOCK_BYTES, Footer};
+
+/// Name and checksum of the file; the number of the block, or none for the footer.
+type Key = (SeqId, u32, Option<usize>);
+
+#[derive(Clone)]
+enum Entry {
+    Footer { footer: Arc<Footer>, bytes: usize },
+    Block(Bytes),
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl quick_cache::Weighter<Key, Entry> for ByBytes {
+    fn weight(&self, _: &Key, entry: &Entry) -> u64 {
+        let bytes = match entry {
+            Entry::Footer { bytes, .. } => *bytes,
+            Entry::Block(block) => block.len(),
+        };
+        (size_of::<(Key, Entry)>() + bytes) as u64
+    }
+}
+
+pub(crate) struct Cache(quick_cache::sync::Cache<Key, Entry, ByBytes>);
+
+impl Cache {
+    pub fn new(bytes_max: usize) -> Self {
+        // A low estimate of the entries makes few shards, each of which then has room for the footer of a large file.
+        let entries = bytes_max / (4 * BLOCK_BYTES);
+        Self(quick_cache::sync::Cache::with_weighter(
+            entries,
+            bytes_max as u64,
+            ByBytes,
+        ))
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.0.weight()
+    }
+
+    pub fn footer(&self, segment: &Segment) -> Option<Arc<Footer>> {
+        match self.0.get(&key(segment, None))? {
+            Entry::Footer { footer, .. } => Some(footer),
+            Entry::Block(_) => None,
+        }
+    }
+
+    pub fn keep_footer(&self, segment: &Segment, footer: Arc<Footer>) {
+        let bytes = footer.memory_bytes();
+        self.0
+            .insert(key(segment, None), Entry::Footer { footer, bytes });
+    }
+
+    pub fn block(&self, segment: &Segment, number: usize) -> Option<Bytes> {
+        match self.0.get(&key(segment, Some(number)))? {
+            Entry::Block(block) => Some(block),
+            Entry::Footer { .. } => None,
+        }
+    }
+
+    pub fn keep_block(&self, segment: &Segment, number: usize, block: Bytes) {
+        self.0
+            .insert(key(segment, Some(number)), Entry::Block(block));
+    }
+}
+
+fn key(segment: &Segment, block: Option<usize>) -> Key {
+    (segment.name, segment.tail_crc, block)
+}

@@ -1,0 +1,117 @@
+//! Credentials of buckets, and how they are kept: a nonce, then AES-256-GCM of their JSON. They open for the id and the
+//! endpoint that they were given for, so whoever changes the endpoint cannot have them sent there.
+
+use kalam_model::{StorageDef, StorageKind, record};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::digest::{SHA256, digest};
+use ring::rand::{SecureRandom as _, SystemRandom};
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+
+pub(crate) enum Credentials {
+    S3(AccessKeys),
+    Azure(AccountKey),
+    Gcs(ServiceAccount),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AccessKeys {
+    pub access_key_id: String,
+    pub secret_access_key: String,
+    pub session_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AccountKey {
+    #[serde(alias = "account_key")]
+    pub access_key: String,
+}
+
+/// Of the file that Google gives out, only these reach the client: others would name addresses.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ServiceAccount {
+    private_key: String,
+    private_key_id: String,
+    client_email: String,
+}
+
+impl Credentials {
+    /// An error repeats nothing of the text.
+    pub fn parse(kind: StorageKind, json: &[u8]) -> Result<Self, Error> {
+        let (parsed, form) = match kind {
+            StorageKind::Filesystem => {
+                return Err(Error::definition("a folder has no CREDENTIALS"));
+            }
+            StorageKind::S3 => (
+                serde_json::from_slice(json)
+                    .ok()
+                    .filter(AccessKeys::fit_into_headers)
+                    .map(Self::S3),
+                r#"{"access_key_id": "…", "secret_access_key": "…"}, perhaps with "session_token""#,
+            ),
+            StorageKind::Azure => (
+                serde_json::from_slice(json).ok().map(Self::Azure),
+                r#"{"access_key": "…"}"#,
+            ),
+            StorageKind::Gcs => (
+                serde_json::from_slice(json).ok().map(Self::Gcs),
+                "the JSON key of a service account",
+            ),
+        };
+        parsed.ok_or_else(|| Error::definition(format!("CREDENTIALS for {kind} are {form}")))
+    }
+}
+
+impl AccessKeys {
+    fn fit_into_headers(&self) -> bool {
+        let mut texts = self.session_token.iter().chain([&self.access_key_id]);
+        texts.all(|text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic()))
+    }
+}
+
+pub(crate) fn seal(secret: &[u8], def: &StorageDef, json: &str) -> Result<Vec<u8>, Error> {
+    let nonce = random::<NONCE_LEN>()?;
+    let mut sealed = json.as_bytes().to_vec();
+    key(secret)
+        .seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            purpose(def),
+            &mut sealed,
+        )
+        .expect("a statement is shorter than 64 GB");
+    Ok([&nonce[..], &sealed].concat())
+}
+
+pub(crate) fn unseal(secret: &[u8], def: &StorageDef, sealed: &[u8]) -> Result<Credentials, Error> {
+    let wrong_key = || Error::WrongKey {
+        storage: def.id.clone(),
+    };
+    let (nonce, rest) = sealed.split_first_chunk().ok_or_else(wrong_key)?;
+    let mut rest = rest.to_vec();
+    let json = key(secret).open_in_place(
+        Nonce::assume_unique_for_key(*nonce),
+        purpose(def),
+        &mut rest,
+    );
+    Credentials::parse(def.kind, json.map_err(|_| wrong_key())?)
+}
+
+pub(crate) fn random<const BYTES: usize>() -> Result<[u8; BYTES], Error> {
+    let mut bytes = [0; BYTES];
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| Error::Random)?;
+    Ok(bytes)
+}
+
+fn key(secret: &[u8]) -> LessSafeKey {
+    let key = UnboundKey::new(&AES_256_GCM, digest(&SHA256, secret).as_ref());
+    LessSafeKey::new(key.expect("the hash is as long as a key"))
+}
+
+fn purpose(def: &StorageDef) -> Aad<Vec<u8>> {
+    Aad::from(record::encode(&(&def.id, &def.config.endpoint)))
+}

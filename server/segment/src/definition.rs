@@ -1,0 +1,191 @@
+//! Which definitions of storages are accepted. Nothing here makes a request.
+
+use std::path::{Component, Path, PathBuf};
+
+use kalam_model::{BucketConfig, StorageDef, StorageKind};
+use reqwest_of_object_store::Url;
+
+use crate::error::Error;
+use crate::storage::client::is_forbidden;
+use crate::{lease, names};
+
+fn require(holds: bool, rule: &str) -> Result<(), Error> {
+    if holds {
+        Ok(())
+    } else {
+        Err(Error::definition(rule))
+    }
+}
+
+/// A storage removes files that it takes for its own, so a new one gets a folder to itself.
+pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(), Error> {
+    require(
+        def.config == BucketConfig::default(),
+        "a folder has no REGION or CONFIG",
+    )?;
+    let path = Path::new(&def.base);
+    require(
+        path.is_absolute() && !path.components().any(|part| part == Component::ParentDir),
+        "PATH is an absolute path without `..`",
+    )?;
+    if def.revision > 1 {
+        return Ok(());
+    }
+    require(
+        local.is_none_or(|local| !resolved(path).starts_with(resolved(local))),
+        "PATH lies inside the storage `local`",
+    )?;
+    require(
+        local
+            .is_none_or(|local| !resolved(path).starts_with(resolved(&local.with_file_name("db")))),
+        "PATH lies inside `db`, which a restore replaces",
+    )?;
+    let is_empty = match std::fs::read_dir(path) {
+        Ok(entries) => entries
+            .flatten()
+            .all(|entry| entry.file_name() == "lost+found" || entry.file_name() == ".lock"),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => true,
+        Err(error) => return Err(Error::definition(format!("PATH cannot be read: {error}"))),
+    };
+    require(
+        is_empty || path.join(lease::FILE).exists(),
+        "PATH holds other files: name an empty or a new folder",
+    )
+}
+
+/// Two storages in one place would each remove the files of the other.
+pub(crate) fn check_apart(def: &StorageDef, other: &StorageDef) -> Result<(), Error> {
+    let top = |def: &StorageDef| match def.kind {
+        StorageKind::Filesystem => resolved(Path::new(&def.base)),
+        _ => Path::new(&def.base).join(def.config.prefix.as_deref().unwrap_or_default()),
+    };
+    let server = |def: &StorageDef| {
+        (
+            def.kind,
+            def.config.endpoint.clone(),
+            def.config.account.clone(),
+        )
+    };
+    let overlaps = server(def) == server(other)
+        && (top(def).starts_with(top(other)) || top(other).starts_with(top(def)));
+    require(
+        !overlaps,
+        &format!("it would share its place with storage `{}`", other.id),
+    )
+}
+
+/// Without links, as far as it exists.
+fn resolved(path: &Path) -> PathBuf {
+    let real = path.ancestors().find_map(|above| {
+        Some(
+            above
+                .canonicalize()
+                .ok()?
+                .join(path.strip_prefix(above).ok()?),
+        )
+    });
+    real.unwrap_or_else(|| path.to_owned())
+}
+
+/// Bucket, region and account become parts of a URL.
+pub(crate) fn check_bucket(def: &StorageDef) -> Result<(), Error> {
+    let config = &def.config;
+    let is_word = |text: &String, marks: &str| {
+        text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || marks.contains(c))
+    };
+    require(
+        is_word(&def.base, "-._"),
+        "the name of a bucket has letters, digits and - . _",
+    )?;
+    require(
+        config
+            .region
+            .iter()
+            .chain(&config.account)
+            .all(|text| is_word(text, "-")),
+        "region and account have letters, digits and -",
+    )?;
+    require(
+        config
+            .prefix
+            .as_ref()
+            .is_none_or(|prefix| names::is_plain_path(&prefix.to_ascii_lowercase())),
+        "a prefix is a path of letters, digits and . _ - @ + =",
+    )?;
+    require(
+        def.kind == StorageKind::S3 || (config.region.is_none() && config.path_style.is_none()),
+        "region and path_style are for s3",
+    )?;
+    require(
+        (def.kind == StorageKind::Azure) == config.account.is_some(),
+        r#"azure, and only azure, has CONFIG '{"account": "…"}'"#,
+    )?;
+    config
+        .endpoint
+        .as_ref()
+        .map_or(Ok(()), |endpoint| check_endpoint(endpoint, config))
+}
+
+fn check_endpoint(endpoint: &str, config: &BucketConfig) -> Result<(), Error> {
+    let is_plain = endpoint
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || ":/-._[]".contains(c));
+    let has_scheme = endpoint.starts_with("https://") || endpoint.starts_with("http://");
+    let url = Url::parse(endpoint).ok().filter(|_| is_plain && has_scheme);
+    let url = url.ok_or_else(|| {
+        Error::definition("endpoint is a URL such as https://s3.example.com, without user or query")
+    })?;
+    require(
+        url.scheme() == "https" || config.allow_http == Some(true),
+        r#"an endpoint without TLS needs "allow_http": true"#,
+    )?;
+    let Ok(address) = url
+        .host_str()
+        .unwrap_or_default()
+        .trim_matches(['[', ']'])
+        .parse()
+    else {
+        return Ok(());
+    };
+    require(
+        !is_forbidden(address),
+        "endpoint is a link-local or metadata address",
+    )?;
+    require(
+        config.path_style != Some(false),
+        "an endpoint that is an IP address needs path_style",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Judges text, and opens no connection.
+    #[test]
+    fn an_endpoint_is_a_plain_url_outside_of_link_local_networks() {
+        let check = |endpoint| check_endpoint(endpoint, &BucketConfig::default());
+        for endpoint in [
+            "https://s3.example.com",
+            "https://127.0.0.1:9000/account",
+            "https://[::1]",
+        ] {
+            check(endpoint).unwrap();
+        }
+        for endpoint in [
+            "http://s3.example.com",
+            "s3.example.com:9000",
+            "https://user:password@s3.example.com",
+            "https://s3.example.com?x",
+            "https://169.254.0.1",
+            "https://0xa9fe0001",
+            "https://[::ffff:169.254.0.1]",
+            "https://[fe80::1]",
+        ] {
+            assert!(check(endpoint).is_err(), "{endpoint}");
+        }
+    }
+}

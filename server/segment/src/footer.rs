@@ -1,0 +1,227 @@
+//! What the end of a file says about the rest: checksums, which rows have which seqs, and bounds of values.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray as _, UInt64Array};
+use arrow::compute::take;
+use arrow::datatypes::{DataType, Int64Type, SchemaRef};
+use bytes::Bytes;
+use kalam_model::{SeqId, SeqRange};
+use parquet::arrow::arrow_reader::statistics::StatisticsConverter;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
+use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::{KeyValue, PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
+
+/// What has one checksum, is read in one piece and is one entry of the cache. Parquet's pages have no checksums, and half
+/// of all flipped bits would give wrong rows without an error.
+pub(crate) const BLOCK_BYTES: usize = 64 << 10;
+
+const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
+
+/// Neighbouring rows of one row group.
+#[derive(Clone, Debug)]
+pub struct Run {
+    /// Positions in the row group.
+    pub rows: Range<usize>,
+    /// None of them has a seq outside of this.
+    pub seqs: SeqRange,
+}
+
+/// How many values are NULL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Nulls {
+    None,
+    Unknown,
+    All,
+}
+
+impl Nulls {
+    #[must_use]
+    pub fn of(nulls: u64, rows: u64) -> Self {
+        match nulls {
+            0 => Self::None,
+            _ if nulls == rows => Self::All,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// What is known of one column in several sets of rows. A bound that is NULL says nothing.
+pub struct ColumnBounds {
+    pub min: ArrayRef,
+    pub max: ArrayRef,
+    pub nulls: Vec<Nulls>,
+}
+
+/// Floats have none: NaN is in no maximum, but is greater than every number here.
+pub(crate) fn has_bounds(data_type: &DataType) -> bool {
+    !data_type.is_floating() && !data_type.is_nested()
+}
+
+/// The entry of the footer with the checksum of each block.
+pub(crate) fn checksums_of(data: &[u8]) -> KeyValue {
+    let checksums = data
+        .chunks(BLOCK_BYTES)
+        .map(|block| format!("{:08x}", crc32c::crc32c(block)));
+    KeyValue::new(
+        CHECKSUMS_KEY.to_owned(),
+        checksums.collect::<Vec<_>>().join(" "),
+    )
+}
+
+/// Parses page index and footer, whose checksum was compared. Also gives the checksums of the blocks.
+pub(crate) fn parse(tail: &Bytes, file_bytes: u64) -> Result<(ParquetMetaData, Vec<u32>)> {
+    let mut reader = ParquetMetaDataReader::new().with_page_index_policy(PageIndexPolicy::Optional);
+    reader.try_parse_sized(tail, file_bytes)?;
+    let metadata = reader.finish()?;
+    let mut entries = metadata
+        .file_metadata()
+        .key_value_metadata()
+        .into_iter()
+        .flatten();
+    let text = entries
+        .find(|entry| entry.key == CHECKSUMS_KEY)
+        .and_then(|entry| entry.value.as_deref());
+    let checksums = text.and_then(|text| {
+        text.split(' ')
+            .map(|digits| u32::from_str_radix(digits, 16).ok())
+            .collect()
+    });
+    Ok((metadata, checksums.ok_or_else(|| lacks("checksums"))?))
+}
+
+fn lacks(what: &str) -> ParquetError {
+    ParquetError::General(format!("the footer has no {what}"))
+}
+
+/// The parsed end of a file.
+pub(crate) struct Footer {
+    pub arrow: ArrowReaderMetadata,
+    pub checksums: Vec<u32>,
+    /// For each row group, the pages of `_seq`.
+    pub groups: Vec<Vec<Run>>,
+}
+
+impl Footer {
+    pub fn new(tail: &Bytes, file_bytes: u64, schema: SchemaRef) -> Result<Self> {
+        let (metadata, checksums) = parse(tail, file_bytes)?;
+        let (seq_column, groups) = (schema.fields().len() - 1, metadata.num_row_groups());
+        let options = ArrowReaderOptions::new().with_schema(schema);
+        let arrow = ArrowReaderMetadata::try_new(Arc::new(metadata), options)?;
+        let mut footer = Self {
+            arrow,
+            checksums,
+            groups: Vec::new(),
+        };
+        for group in 0..groups {
+            let (pages, bounds) = footer.pages(group, seq_column)?;
+            let seq = |seqs: &ArrayRef, page| {
+                SeqId(seqs.as_primitive::<Int64Type>().value(page).cast_unsigned())
+            };
+            let run = |(page, rows)| Run {
+                rows,
+                seqs: SeqRange::new(seq(&bounds.min, page), seq(&bounds.max, page)),
+            };
+            footer
+                .groups
+                .push(pages.into_iter().enumerate().map(run).collect());
+        }
+        Ok(footer)
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        // Each column is also described twice for Arrow.
+        const FIELD_BYTES: usize = 512;
+        let runs = self.groups.iter().map(|runs| size_of_val(runs.as_slice()));
+        self.arrow.metadata().memory_size()
+            + runs.sum::<usize>()
+            + FIELD_BYTES * self.arrow.schema().fields().len()
+    }
+
+    pub fn rows_of(&self, group: usize) -> usize {
+        self.arrow.metadata().row_group(group).num_rows() as usize
+    }
+
+    /// Cuts a row group wherever a page of one of the columns begins, and says what each column has in each run.
+    pub fn bounded_runs(
+        &self,
+        group: usize,
+        columns: &[Option<usize>],
+    ) -> Result<(Vec<Run>, Vec<Option<ColumnBounds>>)> {
+        let is_bounded =
+            |column: &usize| has_bounds(self.arrow.schema().field(*column).data_type());
+        let pages = columns.iter().map(|column| {
+            column
+                .filter(is_bounded)
+                .map(|column| self.pages(group, column))
+                .transpose()
+        });
+        let pages = pages.collect::<Result<Vec<_>>>()?;
+        let of_seq = &self.groups[group];
+        let all = pages
+            .iter()
+            .flatten()
+            .flat_map(|(rows, _)| rows)
+            .chain(of_seq.iter().map(|run| &run.rows));
+        let mut starts: Vec<usize> = all.map(|rows| rows.start).collect();
+        starts.sort_unstable();
+        starts.dedup();
+
+        let of_runs = |(rows, bounds): (Vec<Range<usize>>, ColumnBounds)| {
+            let page = |start: &usize| rows.partition_point(|page| page.end <= *start);
+            let indexes =
+                UInt64Array::from_iter_values(starts.iter().map(|start| page(start) as u64));
+            Ok(ColumnBounds {
+                min: take(&bounds.min, &indexes, None)?,
+                max: take(&bounds.max, &indexes, None)?,
+                nulls: starts
+                    .iter()
+                    .map(|start| bounds.nulls[page(start)])
+                    .collect(),
+            })
+        };
+        let bounds = pages
+            .into_iter()
+            .map(|pages| pages.map(of_runs).transpose());
+        let runs = self.ranges(group, &starts).into_iter().map(|rows| Run {
+            seqs: of_seq[of_seq.partition_point(|page| page.rows.end <= rows.start)].seqs,
+            rows,
+        });
+        Ok((runs.collect(), bounds.collect::<Result<_>>()?))
+    }
+
+    /// The rows and the bounds of each page of a column.
+    fn pages(&self, group: usize, column: usize) -> Result<(Vec<Range<usize>>, ColumnBounds)> {
+        let metadata = self.arrow.metadata();
+        let (values, offsets) = metadata
+            .column_index()
+            .zip(metadata.offset_index())
+            .ok_or_else(|| lacks("page index"))?;
+        let pages = offsets[group][column].page_locations().iter();
+        let starts: Vec<usize> = pages.map(|page| page.first_row_index as usize).collect();
+        let rows = self.ranges(group, &starts);
+        let field = self.arrow.schema().field(column);
+        let statistics =
+            StatisticsConverter::from_column_index(column, field, self.arrow.parquet_schema())?;
+        let nulls = statistics.data_page_null_counts(values, offsets, [&group])?;
+        let nulls = nulls.iter().zip(&rows).map(|(nulls, rows)| {
+            nulls.map_or(Nulls::Unknown, |nulls| Nulls::of(nulls, rows.len() as u64))
+        });
+        let bounds = ColumnBounds {
+            min: statistics.data_page_mins(values, offsets, [&group])?,
+            max: statistics.data_page_maxes(values, offsets, [&group])?,
+            nulls: nulls.collect(),
+        };
+        Ok((rows, bounds))
+    }
+
+    fn ranges(&self, group: usize, starts: &[usize]) -> Vec<Range<usize>> {
+        let ends = starts.iter().copied().skip(1).chain([self.rows_of(group)]);
+        starts
+            .iter()
+            .zip(ends)
+            .map(|(start, end)| *start..end)
+            .collect()
+    }
+}

@@ -1,0 +1,111 @@
+//! `manifest.json`: what the database knows of the files of one folder. A copy for people and for recovery; no query reads it.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kalam_model::{Scope, Segment, SeqId, TableDef, UserId, record};
+use serde::de::Error as _;
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::names;
+
+const VERSION: u32 = 1;
+
+/// One folder of a slice.
+pub struct Manifest {
+    /// The versions of the table that its files have, and last the current one.
+    pub versions: Vec<TableDef>,
+    pub scope: Scope,
+    /// In seq order, each with the seqs of its dead rows.
+    pub segments: Vec<(Segment, Vec<SeqId>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Document {
+    version: u32,
+    table: String,
+    user: Option<UserId>,
+    columns: Vec<String>,
+    files: Vec<Listed>,
+    /// Versions and segments as the database keeps them, in base64: JSON would lose a default such as NaN.
+    records: String,
+    records_crc32c: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Listed {
+    file: String,
+    rows: u64,
+    bytes: u64,
+    #[serde(serialize_with = "in_one_line")]
+    dead_seqs: Vec<SeqId>,
+}
+
+fn in_one_line<S: Serializer>(seqs: &[SeqId], serializer: S) -> Result<S::Ok, S::Error> {
+    serde_json::value::to_raw_value(seqs)
+        .map_err(serde::ser::Error::custom)?
+        .serialize(serializer)
+}
+
+impl Manifest {
+    #[must_use]
+    pub fn encode(self) -> Vec<u8> {
+        let (segments, dead): (Vec<_>, Vec<_>) = self.segments.into_iter().unzip();
+        let records = record::encode(&(&self.versions, &segments));
+        let table = self.versions.last().expect("a table has a current version");
+        let listed = |(segment, dead_seqs): (Segment, _)| Listed {
+            file: names::file(segment.name),
+            rows: segment.rows,
+            bytes: segment.bytes,
+            dead_seqs,
+        };
+        let document = Document {
+            version: VERSION,
+            table: table.id.to_string(),
+            user: match self.scope {
+                Scope::Shared => None,
+                Scope::User(user) => Some(user),
+            },
+            columns: table
+                .columns
+                .iter()
+                .map(|column| format!("{} {}", column.name, column.data_type))
+                .collect(),
+            files: segments.into_iter().zip(dead).map(listed).collect(),
+            records_crc32c: crc32c::crc32c(&records),
+            records: STANDARD.encode(records),
+        };
+        serde_json::to_vec_pretty(&document).expect("a manifest is plain data")
+    }
+
+    pub fn decode(json: &[u8]) -> serde_json::Result<Self> {
+        // An editor may have saved it with a byte order mark.
+        let document: Document =
+            serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json))?;
+        if document.version != VERSION {
+            return Err(serde_json::Error::custom(
+                "it was written by a newer version of KalamDB",
+            ));
+        }
+        let (versions, segments) = STANDARD
+            .decode(&document.records)
+            .ok()
+            .filter(|records| crc32c::crc32c(records) == document.records_crc32c)
+            .and_then(|records| record::decode::<(Vec<TableDef>, Vec<Segment>)>(&records).ok())
+            .filter(|(versions, segments)| {
+                let files = document
+                    .files
+                    .iter()
+                    .map(|listed| names::segment_of(&listed.file));
+                !versions.is_empty() && files.eq(segments.iter().map(|segment| Some(segment.name)))
+            })
+            .ok_or_else(|| {
+                serde_json::Error::custom("`records` is damaged or does not match `files`")
+            })?;
+        let dead = document.files.into_iter().map(|listed| listed.dead_seqs);
+        Ok(Self {
+            versions,
+            scope: document.user.map_or(Scope::Shared, Scope::User),
+            segments: segments.into_iter().zip(dead).collect(),
+        })
+    }
+}

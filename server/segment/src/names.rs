@@ -1,0 +1,201 @@
+//! Names of folders and files. Whatever users and tables are called, their folders stay inside the storage and apart, also
+//! where capitals do not count.
+
+use kalam_model::{Place, Scope, SeqId, TableId, Templates};
+use ring::digest::{SHA256, digest};
+
+use crate::error::Error;
+
+/// In the folder of each slice.
+pub const MANIFEST: &str = "manifest.json";
+
+/// Where files wait for their removal, so that the folder of a slice holds each row once. No other name begins with a dot.
+pub const REPLACED: &str = ".replaced";
+
+/// How the name of a file ends while it is written.
+pub const UNFINISHED: &str = ".tmp";
+
+const NAMESPACE: &str = "{namespace}";
+const TABLE: &str = "{tableName}";
+const USER: &str = "{userId}";
+
+/// File systems stop at 255. A longer name keeps its beginning and gets a hash.
+const NAME_BYTES_MAX: usize = 200;
+const NAME_BYTES_KEPT: usize = 150;
+
+const TEMPLATE_BYTES_MAX: usize = 200;
+
+/// The name of a segment's file.
+#[must_use]
+pub fn file(name: SeqId) -> String {
+    format!("batch-{}.parquet", name.0)
+}
+
+/// Where that file lies in its storage.
+#[must_use]
+pub fn path(place: &Place, name: SeqId) -> String {
+    format!("{}/{}", place.folder, file(name))
+}
+
+/// Where a file lies once it is replaced.
+#[must_use]
+pub fn replaced(path: &str) -> String {
+    format!("{REPLACED}/{path}")
+}
+
+/// The segment that a file or a path is named after.
+#[must_use]
+pub fn segment_of(path: &str) -> Option<SeqId> {
+    let last = path.rsplit('/').next()?;
+    let digits = last.strip_prefix("batch-")?.strip_suffix(".parquet")?;
+    digits
+        .parse()
+        .ok()
+        .map(SeqId)
+        .filter(|name| file(*name) == last)
+}
+
+/// The folder of a slice.
+#[must_use]
+pub fn folder(templates: &Templates, table: &TableId, scope: &Scope) -> String {
+    let template = match scope {
+        Scope::Shared => templates.shared.clone(),
+        Scope::User(user) => templates.user.replace(USER, &escaped(user.as_str())),
+    };
+    let path = template
+        .replace(NAMESPACE, &escaped(table.namespace.as_str()))
+        .replace(TABLE, &escaped(&table.name));
+    path.split('/').map(shortened).collect::<Vec<_>>().join("/")
+}
+
+fn is_plain(byte: u8) -> bool {
+    matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'@' | b'+')
+}
+
+/// A template may put a user's folder beside files, so no user is named like one.
+fn escaped(name: &str) -> String {
+    let is_like_a_file = [".json", ".parquet", ".lease", ".check", UNFINISHED]
+        .iter()
+        .any(|end| name.ends_with(end));
+    let mut text = String::with_capacity(name.len());
+    for (index, byte) in name.bytes().enumerate() {
+        if is_plain(byte) && !(byte == b'.' && (index == 0 || is_like_a_file)) {
+            text.push(char::from(byte));
+        } else {
+            text.push_str(&format!("%{byte:02X}"));
+        }
+    }
+    text
+}
+
+fn shortened(name: &str) -> String {
+    if name.len() <= NAME_BYTES_MAX {
+        return name.to_owned();
+    }
+    let hash = digest(&SHA256, name.as_bytes());
+    let first = hash.as_ref().first_chunk().expect("the hash has 32 bytes");
+    format!(
+        "{}~{:016x}",
+        &name[..NAME_BYTES_KEPT],
+        u64::from_be_bytes(*first)
+    )
+}
+
+/// Whether the text is a path of plain names that leads nowhere but down.
+pub(crate) fn is_plain_path(path: &str) -> bool {
+    path.split('/').all(|name| {
+        !name.is_empty()
+            && !name.starts_with('.')
+            && name.bytes().all(|byte| is_plain(byte) || byte == b'=')
+    })
+}
+
+/// Refuses templates that lack what tells slices apart, or hold anything else than plain names.
+pub(crate) fn check_templates(templates: &Templates) -> Result<(), Error> {
+    check_template(
+        "SHARED_TABLES_TEMPLATE",
+        &templates.shared,
+        &[NAMESPACE, TABLE],
+    )?;
+    check_template(
+        "USER_TABLES_TEMPLATE",
+        &templates.user,
+        &[NAMESPACE, TABLE, USER],
+    )
+}
+
+fn check_template(clause: &str, template: &str, parts: &[&str]) -> Result<(), Error> {
+    let filled = parts.iter().fold(template.to_owned(), |text, part| {
+        text.replacen(part, "x", 1)
+    });
+    let has_parts = parts.iter().all(|part| template.contains(part));
+    if has_parts && is_plain_path(&filled) && template.len() <= TEMPLATE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::definition(format!(
+        "{clause} is a relative path of up to {TEMPLATE_BYTES_MAX} bytes with each of {} once, and otherwise a-z 0-9 . _ - @ + =",
+        parts.join(", ")
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use kalam_model::{Namespace, UserId};
+
+    use super::*;
+
+    fn folder_of(user: &str) -> String {
+        let table = TableId::new(Namespace::new("chat").unwrap(), "messages").unwrap();
+        folder(
+            &Templates::default(),
+            &table,
+            &Scope::User(UserId::new(user).unwrap()),
+        )
+    }
+
+    #[test]
+    fn names_stay_inside_and_apart() {
+        for (user, name) in [
+            ("ann+x@example.org", "ann+x@example.org"),
+            ("Ann", "%41nn"),
+            ("%41nn", "%2541nn"),
+            (".replaced", "%2Ereplaced"),
+            ("manifest.json", "manifest%2Ejson"),
+            ("{namespace}", "%7Bnamespace%7D"),
+        ] {
+            assert_eq!(folder_of(user), format!("user/{name}/chat.messages"));
+        }
+        assert_eq!(escaped("../x"), "%2E.%2Fx");
+        let long = |end: &str| folder_of(&format!("{}{end}", "ü".repeat(60)));
+        assert_ne!(long("a"), long("b"));
+        assert!(
+            long("a")
+                .split('/')
+                .all(|name| name.len() <= NAME_BYTES_MAX)
+        );
+    }
+
+    #[test]
+    fn a_template_names_all_parts_and_leads_nowhere_else() {
+        let check = |user: &str| {
+            check_templates(&Templates {
+                user: user.to_owned(),
+                ..Templates::default()
+            })
+        };
+        check("{namespace}/{tableName}/user={userId}").unwrap();
+        for start in [
+            "",
+            "../{userId}/",
+            "/{userId}/",
+            "{userId}//",
+            "{userId}/{shard}/",
+            ".replaced/{userId}/",
+        ] {
+            assert!(
+                check(&format!("{start}{NAMESPACE}/{TABLE}")).is_err(),
+                "{start}"
+            );
+        }
+    }
+}

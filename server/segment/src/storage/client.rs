@@ -1,0 +1,152 @@
+//! Clients of buckets. Their address comes from SQL, so they follow no redirect and reach no metadata service.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_model::{StorageDef, StorageKind};
+use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::{HttpClient, HttpConnector};
+use object_store::gcp::GoogleCloudStorageBuilder;
+use object_store::{ClientOptions, ObjectStore, RetryConfig};
+use reqwest_of_object_store::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest_of_object_store::{Client, redirect};
+
+use crate::credentials::Credentials;
+
+/// The library's ten take longer than a statement lives.
+const RETRIES_MAX: usize = 2;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Metadata services outside of the link-local networks: Alibaba, Azure, Oracle, AWS, EKS, Google.
+const METADATA_SERVICES: [IpAddr; 6] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V4(Ipv4Addr::new(192, 0, 0, 192)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
+/// Whether no bucket can be there.
+pub(crate) fn is_forbidden(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    is_link_local || METADATA_SERVICES.contains(&address)
+}
+
+/// Makes no request. Without credentials the library looks for the machine's role; such a storage has no endpoint of its own.
+pub(crate) fn build(
+    def: &StorageDef,
+    credentials: Option<&Credentials>,
+) -> object_store::Result<Arc<dyn ObjectStore>> {
+    let retry = RetryConfig {
+        max_retries: RETRIES_MAX,
+        ..RetryConfig::default()
+    };
+    Ok(match def.kind {
+        StorageKind::S3 => Arc::new(s3(def, credentials).with_retry(retry).build()?),
+        StorageKind::Azure => Arc::new(azure(def, credentials).with_retry(retry).build()?),
+        StorageKind::Gcs => Arc::new(gcs(def, credentials).with_retry(retry).build()?),
+        StorageKind::Filesystem => unreachable!("a folder has no client"),
+    })
+}
+
+fn s3(def: &StorageDef, credentials: Option<&Credentials>) -> AmazonS3Builder {
+    let mut builder = match credentials {
+        Some(Credentials::S3(keys)) => {
+            let builder = AmazonS3Builder::new()
+                .with_http_connector(Guarded)
+                .with_access_key_id(&keys.access_key_id)
+                .with_secret_access_key(&keys.secret_access_key);
+            match &keys.session_token {
+                Some(token) => builder.with_token(token),
+                None => builder,
+            }
+        }
+        _ => AmazonS3Builder::from_env(),
+    };
+    let is_in_host = def.config.path_style == Some(false);
+    if let Some(endpoint) = &def.config.endpoint {
+        let before_host = if is_in_host {
+            format!("://{}.", def.base)
+        } else {
+            "://".to_owned()
+        };
+        builder = builder.with_endpoint(endpoint.replacen("://", &before_host, 1));
+    }
+    if let Some(region) = &def.config.region {
+        builder = builder.with_region(region);
+    }
+    builder
+        .with_virtual_hosted_style_request(is_in_host)
+        .with_bucket_name(&def.base)
+}
+
+fn azure(def: &StorageDef, credentials: Option<&Credentials>) -> MicrosoftAzureBuilder {
+    let mut builder = match credentials {
+        Some(Credentials::Azure(key)) => MicrosoftAzureBuilder::new()
+            .with_http_connector(Guarded)
+            .with_access_key(&key.access_key),
+        _ => MicrosoftAzureBuilder::from_env(),
+    };
+    if let Some(endpoint) = &def.config.endpoint {
+        builder = builder.with_endpoint(endpoint.clone());
+    }
+    builder
+        .with_account(def.config.account.clone().unwrap_or_default())
+        .with_container_name(&def.base)
+}
+
+fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorageBuilder {
+    let mut builder = match credentials {
+        Some(Credentials::Gcs(account)) => GoogleCloudStorageBuilder::new()
+            .with_http_connector(Guarded)
+            .with_service_account_key(
+                serde_json::to_string(account).expect("an account is plain data"),
+            ),
+        _ => GoogleCloudStorageBuilder::from_env(),
+    };
+    if let Some(endpoint) = &def.config.endpoint {
+        builder = builder.with_base_url(endpoint);
+    }
+    builder.with_bucket_name(&def.base)
+}
+
+/// Checks what a name stands for each time it is looked up. An endpoint that is an address was checked with its definition.
+#[derive(Debug)]
+struct Guarded;
+
+impl HttpConnector for Guarded {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        let client = Client::builder()
+            .redirect(redirect::Policy::none())
+            .dns_resolver(Arc::new(Self))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .http1_only()
+            .build();
+        client
+            .map(HttpClient::new)
+            .map_err(|error| object_store::Error::Generic {
+                store: "HTTP",
+                source: error.into(),
+            })
+    }
+}
+
+impl Resolve for Guarded {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let addresses: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
+            if addresses.iter().any(|address| is_forbidden(address.ip())) {
+                return Err("the host has a link-local or metadata address".into());
+            }
+            Ok(Box::new(addresses.into_iter()) as Addrs)
+        })
+    }
+}

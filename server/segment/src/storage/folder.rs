@@ -1,0 +1,148 @@
+//! A storage on a file system. object_store's own never syncs, and hides its temporary files.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use object_store::UpdateVersion;
+
+use super::Versioned;
+use crate::names::UNFINISHED;
+
+/// Folders come with their first file and go with their last.
+pub(crate) struct Folder {
+    pub root: PathBuf,
+    pub before_change: fn() -> io::Result<()>,
+}
+
+impl Folder {
+    pub fn put(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
+        let (target, unfinished) = (
+            self.root.join(path),
+            self.root.join(format!("{path}{UNFINISHED}")),
+        );
+        let write = || {
+            self.make_folder(parent(&target))?;
+            let mut file = self.change(|| File::create(&unfinished))?;
+            self.change(|| file.write_all(bytes))?;
+            self.change(|| file.sync_all())?;
+            self.change(|| fs::rename(&unfinished, &target))?;
+            self.sync_folder(parent(&target))
+        };
+        write().inspect_err(|_| {
+            // A full disk gets its room back.
+            let _ = fs::remove_file(&unfinished);
+        })
+    }
+
+    pub fn remove(&self, path: &str) -> io::Result<()> {
+        let path = self.root.join(path);
+        unless_missing(self.change(|| fs::remove_file(&path)))?;
+        self.leave(parent(&path))
+    }
+
+    pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        let (from, to) = (self.root.join(from), self.root.join(to));
+        if from.try_exists()? {
+            self.make_folder(parent(&to))?;
+            self.change(|| fs::rename(&from, &to))?;
+            self.sync_folder(parent(&to))?;
+        }
+        self.leave(parent(&from))
+    }
+
+    pub fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in unless_missing(fs::read_dir(self.root.join(folder)))?
+            .into_iter()
+            .flatten()
+        {
+            let entry = entry?;
+            if !entry.file_type()?.is_dir() {
+                names.extend(entry.file_name().into_string());
+            }
+        }
+        Ok(names)
+    }
+
+    pub fn get_range(&self, path: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        let Some(mut file) = unless_missing(File::open(self.root.join(path)))? else {
+            return Ok(None);
+        };
+        let length = range
+            .end
+            .min(file.metadata()?.len())
+            .saturating_sub(range.start);
+        let mut bytes = vec![0; length as usize];
+        file.seek(SeekFrom::Start(range.start))?;
+        file.read_exact(&mut bytes)?;
+        Ok(Some(bytes.into()))
+    }
+
+    /// The content is its own version.
+    pub fn get_versioned(&self, path: &str) -> io::Result<Option<Versioned>> {
+        let version = UpdateVersion {
+            e_tag: None,
+            version: None,
+        };
+        Ok(self
+            .get_range(path, 0..u64::MAX)?
+            .map(|bytes| Versioned { bytes, version }))
+    }
+
+    pub fn put_if(&self, path: &str, bytes: &[u8], seen: Option<&Versioned>) -> io::Result<bool> {
+        self.make_folder(&self.root)?;
+        let lock = File::create(self.root.join(".lock"))?;
+        lock.lock()?;
+        let is_unchanged =
+            self.get_range(path, 0..u64::MAX)?.as_ref() == seen.map(|seen| &seen.bytes);
+        if is_unchanged {
+            self.put(path, bytes)?;
+        }
+        Ok(is_unchanged)
+    }
+
+    /// For its owner only, as the data folder is.
+    fn make_folder(&self, folder: &Path) -> io::Result<()> {
+        if folder.is_dir() {
+            return Ok(());
+        }
+        self.make_folder(parent(folder))?;
+        self.change(|| DirBuilder::new().mode(0o700).create(folder))?;
+        self.sync_folder(parent(folder))
+    }
+
+    /// Makes it durable that a file has left the folder, and removes the folders that are empty.
+    fn leave(&self, mut folder: &Path) -> io::Result<()> {
+        while folder != self.root && unless_missing(self.change(|| fs::remove_dir(folder))).is_ok()
+        {
+            folder = parent(folder);
+        }
+        unless_missing(self.sync_folder(folder)).map(drop)
+    }
+
+    fn sync_folder(&self, folder: &Path) -> io::Result<()> {
+        self.change(|| File::open(folder)?.sync_all())
+    }
+
+    fn change<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        (self.before_change)()?;
+        operation()
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,241 @@
+//! The statements of the cold tier: storages, flushes, manifests and jobs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use kalam_model::check_identifier;
+use sqlparser::tokenizer::Token;
+
+use crate::admin::namespace_name;
+use crate::error::Error;
+use crate::input::Input;
+use crate::statement::{IfExists, TableRef};
+
+/// A key of a service account has some 2,400.
+const CLAUSE_BYTES_MAX: usize = 16 << 10;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum StorageStatement {
+    Create {
+        id: String,
+        if_exists: IfExists,
+        clauses: Clauses,
+    },
+    Alter {
+        id: String,
+        clauses: Clauses,
+    },
+    TakeLease {
+        id: String,
+    },
+    Drop {
+        id: String,
+        if_exists: IfExists,
+    },
+    ShowStorages,
+    Check {
+        id: String,
+    },
+    CheckExtended {
+        id: String,
+    },
+    Discard {
+        id: String,
+        file: String,
+    },
+    Flush(Tables),
+    Compact(Tables),
+    ShowManifest(Tables),
+    KillJob {
+        id: String,
+    },
+}
+
+/// Which tables a statement is about.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Tables {
+    One(TableRef),
+    In(String),
+    All,
+}
+
+/// What CREATE and ALTER STORAGE can say.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Clause {
+    Type,
+    /// PATH, BASE_DIRECTORY or BUCKET.
+    Base,
+    Region,
+    Name,
+    Description,
+    SharedTemplate,
+    UserTemplate,
+    Credentials,
+    Config,
+}
+
+const OF_CREATE: [(&str, Clause); 5] = [
+    ("TYPE", Clause::Type),
+    ("PATH", Clause::Base),
+    ("BASE_DIRECTORY", Clause::Base),
+    ("BUCKET", Clause::Base),
+    ("REGION", Clause::Region),
+];
+
+const CHANGEABLE: [(&str, Clause); 6] = [
+    ("NAME", Clause::Name),
+    ("DESCRIPTION", Clause::Description),
+    ("SHARED_TABLES_TEMPLATE", Clause::SharedTemplate),
+    ("USER_TABLES_TEMPLATE", Clause::UserTemplate),
+    ("CREDENTIALS", Clause::Credentials),
+    ("CONFIG", Clause::Config),
+];
+
+/// The text of each clause that was written. Its `Debug` form shows none.
+#[derive(Clone, Default, PartialEq)]
+pub struct Clauses(BTreeMap<Clause, String>);
+
+impl Clauses {
+    #[must_use]
+    pub fn get(&self, clause: Clause) -> Option<&str> {
+        self.0.get(&clause).map(String::as_str)
+    }
+
+    fn read_one(&mut self, input: &mut Input<'_>, known: &[(&str, Clause)]) -> Result<(), Error> {
+        let Some(&(word, clause)) = known.iter().find(|(word, _)| input.eat(word)) else {
+            return Err(input.expected(&format!(
+                "one of {}",
+                Vec::from_iter(known.iter().map(|(word, _)| *word)).join(", ")
+            )));
+        };
+        input.eat_token(&Token::Eq);
+        let text = match input.word(0).filter(|_| clause == Clause::Type) {
+            Some(_) => input.name("a type")?,
+            None => input.string(&format!("the text of {word}"))?,
+        };
+        if text.len() > CLAUSE_BYTES_MAX {
+            return Err(Error::invalid(format!(
+                "{word} has more than {CLAUSE_BYTES_MAX} bytes"
+            )));
+        }
+        match self.0.insert(clause, text) {
+            Some(_) => Err(Error::invalid(format!("{word} repeats an earlier clause"))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl fmt::Debug for Clauses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+/// `None`, and nothing is read, if the statement is of another kind.
+pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<StorageStatement>, Error> {
+    Ok(Some(if input.eat("STORAGE") {
+        command(input)?
+    } else if input.eat("CREATE STORAGE") {
+        create(input)?
+    } else if input.eat("ALTER STORAGE") {
+        alter(input)?
+    } else if input.eat("DROP STORAGE") {
+        StorageStatement::Drop {
+            if_exists: input.if_exists(),
+            id: id(input)?,
+        }
+    } else if input.eat("SHOW STORAGES") {
+        StorageStatement::ShowStorages
+    } else if input.eat("SHOW MANIFEST FOR") {
+        input.expect("TABLE")?;
+        StorageStatement::ShowManifest(Tables::One(input.table("the name of a table")?))
+    } else if input.eat("SHOW MANIFEST") {
+        StorageStatement::ShowManifest(Tables::All)
+    } else if input.eat("KILL JOB") {
+        StorageStatement::KillJob {
+            id: input.string("the id of a job")?,
+        }
+    } else {
+        return Ok(None);
+    }))
+}
+
+/// An identifier, or a string as after STORAGE_ID. Capitals do not count in either.
+pub(crate) fn id(input: &mut Input<'_>) -> Result<String, Error> {
+    const WHAT: &str = "the id of a storage";
+    let id = match input.token() {
+        Token::SingleQuotedString(_) => input.string(WHAT)?,
+        _ => input.name(WHAT)?,
+    };
+    check_identifier(&id)?;
+    Ok(id.to_ascii_lowercase())
+}
+
+/// After STORAGE.
+fn command(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
+    if input.eat("FLUSH") {
+        tables(input).map(StorageStatement::Flush)
+    } else if input.eat("COMPACT") {
+        tables(input).map(StorageStatement::Compact)
+    } else if input.eat("CHECK") {
+        let id = id(input)?;
+        Ok(if input.eat("EXTENDED") {
+            StorageStatement::CheckExtended { id }
+        } else {
+            StorageStatement::Check { id }
+        })
+    } else if input.eat("DISCARD") {
+        let id = id(input)?;
+        input.expect("FILE")?;
+        Ok(StorageStatement::Discard {
+            id,
+            file: input.string("the path of a file")?,
+        })
+    } else {
+        Err(input.expected("FLUSH, COMPACT, CHECK or DISCARD"))
+    }
+}
+
+fn tables(input: &mut Input<'_>) -> Result<Tables, Error> {
+    if input.eat("TABLE") {
+        input.table("the name of a table").map(Tables::One)
+    } else if input.eat("ALL IN") {
+        namespace_name(input).map(Tables::In)
+    } else if input.eat("ALL") {
+        Ok(Tables::All)
+    } else {
+        Err(input.expected("TABLE or ALL"))
+    }
+}
+
+fn create(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
+    input.hide();
+    let (if_exists, id) = (input.if_not_exists(), id(input)?);
+    let (mut clauses, known) = (Clauses::default(), [&OF_CREATE[..], &CHANGEABLE].concat());
+    while input.word(0).is_some() {
+        clauses.read_one(input, &known)?;
+    }
+    Ok(StorageStatement::Create {
+        id,
+        if_exists,
+        clauses,
+    })
+}
+
+/// `SET clause [[,] [SET] clause …]`
+fn alter(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
+    input.hide();
+    let id = id(input)?;
+    if input.eat("TAKE LEASE") {
+        return Ok(StorageStatement::TakeLease { id });
+    }
+    input.expect("SET")?;
+    let mut clauses = Clauses::default();
+    loop {
+        clauses.read_one(input, &CHANGEABLE)?;
+        if !input.eat_token(&Token::Comma) && input.word(0).is_none() {
+            return Ok(StorageStatement::Alter { id, clauses });
+        }
+        input.eat("SET");
+    }
+}

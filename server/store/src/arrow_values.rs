@@ -1,0 +1,99 @@
+//! Cells of Arrow arrays as values.
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _};
+use arrow::datatypes as types;
+use kalam_link_core::cell::parse_uuid;
+use kalam_link_core::{DataType, Decimal, Value};
+
+use crate::error::Error;
+
+/// The Arrow type holds it, and the column type does not.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidCell {
+    #[error("decimal out of range")]
+    Decimal,
+    #[error("`{0}` is not a valid UUID")]
+    Uuid(String),
+}
+
+/// Reads one cell of a column.
+pub type CellReader = Box<dyn Fn(usize) -> Result<Value, InvalidCell>>;
+
+/// The values of a column that was stored.
+pub(crate) fn stored_values(
+    data_type: DataType,
+    column: &ArrayRef,
+) -> impl Iterator<Item = Result<Value, Error>> {
+    let read = cell_reader(data_type, column);
+    (0..column.len()).map(move |row| {
+        if column.is_null(row) {
+            return Ok(Value::Null);
+        }
+        read(row).map_err(|_| Error::corrupt("segment", "a value does not fit into its column"))
+    })
+}
+
+/// For cells that are not NULL. `column` has exactly the Arrow type of `data_type`.
+#[must_use]
+pub fn cell_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
+    macro_rules! primitive {
+        ($type:ty, $variant:ident) => {{
+            let array = column.as_primitive::<$type>().clone();
+            Box::new(move |row| Ok(Value::$variant(array.value(row))))
+        }};
+    }
+    match data_type {
+        DataType::Boolean => {
+            let array = column.as_boolean().clone();
+            Box::new(move |row| Ok(Value::Boolean(array.value(row))))
+        }
+        DataType::SmallInt => primitive!(types::Int16Type, SmallInt),
+        DataType::Int => primitive!(types::Int32Type, Int),
+        DataType::BigInt => primitive!(types::Int64Type, BigInt),
+        DataType::Float => primitive!(types::Float32Type, Float),
+        DataType::Double => primitive!(types::Float64Type, Double),
+        DataType::Date => primitive!(types::Date32Type, Date),
+        DataType::Time => primitive!(types::Time64MicrosecondType, Time),
+        DataType::Timestamp => primitive!(types::TimestampMicrosecondType, Timestamp),
+        DataType::DateTime => primitive!(types::TimestampMicrosecondType, DateTime),
+        DataType::Decimal { scale, .. } => {
+            let array = column.as_primitive::<types::Decimal128Type>().clone();
+            Box::new(move |row| {
+                Decimal::new(array.value(row), scale)
+                    .map(Value::Decimal)
+                    .ok_or(InvalidCell::Decimal)
+            })
+        }
+        DataType::Text | DataType::Json | DataType::Uuid => {
+            let array = column.as_string::<i32>().clone();
+            Box::new(move |row| text_value(data_type, array.value(row)))
+        }
+        DataType::Bytes => {
+            let array = column.as_binary::<i32>().clone();
+            Box::new(move |row| Ok(Value::Bytes(array.value(row).to_vec())))
+        }
+        DataType::Embedding(_) => {
+            let array = column.as_fixed_size_list().clone();
+            Box::new(move |row| {
+                let floats = array.value(row);
+                Ok(Value::Embedding(
+                    floats
+                        .as_primitive::<types::Float32Type>()
+                        .values()
+                        .to_vec(),
+                ))
+            })
+        }
+    }
+}
+
+fn text_value(data_type: DataType, text: &str) -> Result<Value, InvalidCell> {
+    Ok(match data_type {
+        DataType::Json => Value::Json(text.to_owned()),
+        DataType::Uuid => {
+            let bytes = parse_uuid(text).ok_or_else(|| InvalidCell::Uuid(text.to_owned()))?;
+            Value::Uuid(bytes)
+        }
+        _ => Value::Text(text.to_owned()),
+    })
+}

@@ -1,0 +1,255 @@
+//! Which rows of a slice lie in segments (I14).
+//!
+//! ```text
+//! | segment: seq 1..900 | segment: seq 901..1300 | family rows: seq 1301 and later |    one order, no overlap
+//! keys    primary key -> seq, of every live row, hot or cold
+//! dead    seqs inside segments whose rows were updated or deleted since
+//! ```
+//!
+//! This file reads and writes records only, so `apply` may use it. Its children work on files.
+
+pub(crate) mod file;
+pub mod folders;
+mod make;
+pub mod recover;
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use kalam_model::{
+    GroupId, Scope, Segment, SeqId, SeqRange, SliceFolder, TableNumber, TableOptions,
+};
+use kalam_segment::Storage;
+
+pub use make::{Made, Maker};
+
+use crate::batch::Batch;
+use crate::db::{Family, Reader};
+use crate::error::Error;
+use crate::hot;
+use crate::key::{self, Slice};
+use crate::layout::Layouts;
+use crate::meta::{self, DEAD, Dead, SEGMENTS};
+use crate::snapshot::Snapshot;
+
+/// The storage of that id.
+pub fn storage(snapshot: &Snapshot, id: &str) -> Result<Arc<Storage>, Error> {
+    if id == TableOptions::LOCAL_STORAGE {
+        return Ok(snapshot.files()?.local());
+    }
+    let def = meta::STORAGES.get(snapshot, id)?;
+    let def = def.ok_or_else(|| kalam_segment::Error::NoStorage {
+        storage: id.to_owned(),
+    })?;
+    Ok(snapshot.files()?.storage(&def)?)
+}
+
+/// The table exactly as the snapshot has it; `None` if it was dropped.
+pub fn layouts(snapshot: &Snapshot, table: TableNumber) -> Result<Option<Arc<Layouts>>, Error> {
+    let versions = meta::SCHEMAS.under(snapshot, &(GroupId::LOCAL, table))?;
+    Ok((!versions.is_empty()).then(|| Arc::new(Layouts::new(versions))))
+}
+
+/// The segments that overlap a range, in order.
+pub fn segments(
+    reader: &impl Reader,
+    slice: &Slice,
+    seqs: SeqRange,
+) -> Result<Vec<Segment>, Error> {
+    let mut found = Vec::new();
+    if !reader.may_have_segments() {
+        return Ok(found);
+    }
+    let (from, to) = (
+        SEGMENTS.key(&(slice, seqs.first)),
+        key::prefix_end(&SEGMENTS.key(slice)),
+    );
+    reader.scan(Family::Meta, &from..&to, &mut |_, bytes| {
+        let segment: Segment = meta::decode("segment", bytes)?;
+        let is_last = segment.seqs.last >= seqs.last;
+        found.extend(segment.seqs.overlaps(seqs).then_some(segment));
+        Ok(if is_last {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    })?;
+    Ok(found)
+}
+
+/// The folders in which a slice has segments.
+pub fn folders_of(
+    reader: &impl Reader,
+    table: TableNumber,
+    scope: &Scope,
+) -> Result<Vec<SliceFolder>, Error> {
+    let segments = segments(reader, &Slice::new(table, scope), SeqRange::ALL)?;
+    let places = BTreeSet::from_iter(segments.into_iter().map(|segment| segment.place));
+    Ok(places
+        .into_iter()
+        .map(|place| SliceFolder {
+            table,
+            scope: scope.clone(),
+            place,
+        })
+        .collect())
+}
+
+/// The part of a range that follows its segments: only there can hot rows be.
+#[must_use]
+pub fn hot_part(seqs: SeqRange, segments: &[Segment]) -> SeqRange {
+    segments
+        .last()
+        .map_or(seqs, |last| seqs.after(last.seqs.last))
+}
+
+/// Some hot rows in a row.
+#[derive(Clone, Copy, Debug)]
+pub struct HotRows {
+    pub seqs: SeqRange,
+    pub rows: u64,
+    pub bytes: u64,
+}
+
+/// The first hot rows of a range, until they are `enough`; `None` if it has none.
+pub fn hot_rows(
+    reader: &impl Reader,
+    slice: &Slice,
+    seqs: SeqRange,
+    enough: impl Fn(&HotRows) -> bool,
+) -> Result<Option<HotRows>, Error> {
+    let mut found = None;
+    if seqs.is_empty() {
+        return Ok(found);
+    }
+    let (from, to) = hot::seq_bounds(slice, seqs.first..=seqs.last);
+    reader.scan(Family::Rows, &from..&to, &mut |key, row| {
+        let seq = key::seq_of(key)?;
+        let hot = found.get_or_insert(HotRows {
+            seqs: SeqRange::new(seq, seq),
+            rows: 0,
+            bytes: 0,
+        });
+        hot.seqs.last = seq;
+        hot.rows += 1;
+        hot.bytes += row.len() as u64;
+        Ok(if enough(hot) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    })?;
+    Ok(found)
+}
+
+/// Notes that a row of the segment with that name, which may only be begun, lives no more.
+pub fn mark_dead(batch: &mut Batch, slice: &Slice, name: SeqId, seq: SeqId) {
+    DEAD.put(batch, &(slice.clone(), name, seq), &Dead {});
+}
+
+pub(crate) fn is_dead(
+    reader: &impl Reader,
+    slice: &Slice,
+    name: SeqId,
+    seq: SeqId,
+) -> Result<bool, Error> {
+    Ok(reader
+        .get(Family::Meta, &DEAD.key(&(slice, name, seq)))?
+        .is_some())
+}
+
+/// The dead rows of a segment within a range, in order.
+pub(crate) fn dead(
+    reader: &impl Reader,
+    slice: &Slice,
+    name: SeqId,
+    seqs: SeqRange,
+) -> Result<Vec<SeqId>, Error> {
+    let (from, to) = (
+        DEAD.key(&(slice, name, seqs.first)),
+        key::prefix_end(&DEAD.key(&(slice, name, seqs.last))),
+    );
+    let mut found = Vec::new();
+    reader.scan(Family::Meta, &from..&to, &mut |key, _| {
+        found.push(key::seq_of(key)?);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
+/// How many rows of the segment are dead.
+pub fn dead_rows(reader: &impl Reader, slice: &Slice, segment: &Segment) -> Result<u64, Error> {
+    Ok(dead(reader, slice, segment.name, segment.seqs)?.len() as u64)
+}
+
+pub fn forget_dead(batch: &mut Batch, slice: &Slice, name: SeqId) -> Result<(), Error> {
+    batch.clear(Family::Meta, key::prefix_range(&DEAD.key(&(slice, name))))
+}
+
+/// Forgets the segments of a range with their dead rows, and gives them. Keys stay.
+pub fn take_segments(
+    batch: &mut Batch,
+    slice: &Slice,
+    seqs: SeqRange,
+) -> Result<Vec<Segment>, Error> {
+    let old = segments(batch, slice, seqs)?;
+    for segment in &old {
+        SEGMENTS.delete(batch, &(slice.clone(), segment.seqs.last));
+        forget_dead(batch, slice, segment.name)?;
+    }
+    Ok(old)
+}
+
+/// Puts a segment in the place of all segments and hot rows of a range; gives those segments.
+pub fn replace(
+    batch: &mut Batch,
+    slice: &Slice,
+    seqs: SeqRange,
+    new: Option<&Segment>,
+) -> Result<Vec<Segment>, Error> {
+    let old = take_segments(batch, slice, seqs)?;
+    let hot = hot_part(seqs, &old);
+    let (from, to) = hot::seq_bounds(slice, hot.first..=hot.last);
+    batch.clear(Family::Rows, from..to)?;
+    if let Some(new) = new {
+        SEGMENTS.put(batch, &(slice.clone(), new.seqs.last), new);
+    }
+    Ok(old)
+}
+
+/// What a slice has in segments.
+pub struct Summary {
+    /// Each with the number of its dead rows.
+    pub segments: Vec<(Segment, u64)>,
+    pub live_rows: u64,
+    pub dead_rows: u64,
+    pub bytes: u64,
+    /// Where the hot rows are.
+    pub hot: SeqRange,
+}
+
+impl Summary {
+    pub fn of(reader: &impl Reader, slice: &Slice) -> Result<Self, Error> {
+        let all = segments(reader, slice, SeqRange::ALL)?;
+        let hot = hot_part(SeqRange::ALL, &all);
+        let mut summary = Self {
+            segments: Vec::new(),
+            live_rows: 0,
+            dead_rows: 0,
+            bytes: 0,
+            hot,
+        };
+        for segment in all {
+            let dead = dead_rows(reader, slice, &segment)?;
+            summary.live_rows += segment.rows.saturating_sub(dead);
+            summary.dead_rows += dead;
+            summary.bytes += segment.bytes;
+            summary.segments.push((segment, dead));
+        }
+        Ok(summary)
+    }
+}
+
+#[cfg(test)]
+mod tests;

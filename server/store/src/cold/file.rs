@@ -1,0 +1,218 @@
+//! A segment's file in the columns that its table has today: found by id, widened, or filled with their initial value.
+//!
+//! Columns are positions in the current definition; the position after the last one is `_seq`.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray as _};
+use arrow::datatypes::{Int64Type, Schema, SchemaRef};
+use kalam_model::{ColumnDef, DataType, Segment, SeqId, TableDef};
+use kalam_segment::{ColumnBounds, Nulls, Picked, Reader, Run, file_field};
+
+use crate::arrow_types::{SEQ_COLUMN, arrow_type};
+use crate::error::Error;
+use crate::layout::Layouts;
+use crate::row_codec::repeated;
+use crate::snapshot::Snapshot;
+
+/// The field id of `_seq`: above that of any column, below those that other programs reserve.
+const SEQ_FIELD_ID: u32 = 2_000_000_000;
+
+/// Bytes of initial values that one read makes.
+const FILLED_BYTES_MAX: usize = 4 << 20;
+
+/// The columns of a file that is written with this version of a table.
+pub(super) fn schema_of(def: &TableDef) -> SchemaRef {
+    let field = |column: &ColumnDef| {
+        file_field(
+            &column.name,
+            arrow_type(column.data_type),
+            column.nullable,
+            column.id.0,
+        )
+    };
+    let seq = file_field(
+        SEQ_COLUMN,
+        arrow_type(DataType::BigInt),
+        false,
+        SEQ_FIELD_ID,
+    );
+    Arc::new(Schema::new(
+        def.columns
+            .iter()
+            .map(field)
+            .chain([seq])
+            .collect::<Vec<_>>(),
+    ))
+}
+
+/// The type of a column's bounds: what is left of a UUID or of JSON after a cut is just text.
+pub(super) fn bound_type(data_type: DataType) -> DataType {
+    match data_type {
+        DataType::Uuid | DataType::Json => DataType::Text,
+        other => other,
+    }
+}
+
+pub(crate) fn seqs_of(column: &ArrayRef) -> impl DoubleEndedIterator<Item = SeqId> {
+    column
+        .as_primitive::<Int64Type>()
+        .values()
+        .iter()
+        .map(|seq| SeqId(seq.cast_unsigned()))
+}
+
+/// The version of the table that a segment was written with.
+pub(crate) fn version_of<'a>(
+    layouts: &'a Layouts,
+    segment: &Segment,
+) -> Result<&'a Arc<TableDef>, Error> {
+    let (table, version) = (layouts.current().number.0, segment.schema_version);
+    Ok(&layouts
+        .version(version)
+        .ok_or(Error::UnknownSchema { table, version })?
+        .def)
+}
+
+/// Where a column is in the file, if it was there when that was written.
+pub(crate) fn position(layouts: &Layouts, segment: &Segment, column: usize) -> Option<usize> {
+    match layouts.current().columns.get(column) {
+        Some(column) => segment
+            .columns
+            .iter()
+            .position(|stored| stored.id == column.id),
+        None => Some(segment.columns.len()),
+    }
+}
+
+/// What the record of a segment says of a column.
+pub(crate) fn bounds(
+    layouts: &Layouts,
+    segment: &Segment,
+    column: usize,
+) -> Result<Option<ColumnBounds>, Error> {
+    let Some(index) =
+        position(layouts, segment, column).filter(|index| *index < segment.columns.len())
+    else {
+        return Ok(None);
+    };
+    let summary = &segment.columns[index];
+    let data_type = bound_type(version_of(layouts, segment)?.columns[index].data_type);
+    let stored = ColumnBounds {
+        min: repeated(&summary.min, data_type, 1)?,
+        max: repeated(&summary.max, data_type, 1)?,
+        nulls: vec![Nulls::of(summary.nulls, segment.rows)],
+    };
+    widened_bounds(layouts, column, stored).map(Some)
+}
+
+fn widened_bounds(
+    layouts: &Layouts,
+    column: usize,
+    bounds: ColumnBounds,
+) -> Result<ColumnBounds, Error> {
+    Ok(ColumnBounds {
+        min: widened(layouts, column, bounds.min)?,
+        max: widened(layouts, column, bounds.max)?,
+        nulls: bounds.nulls,
+    })
+}
+
+fn widened(layouts: &Layouts, column: usize, stored: ArrayRef) -> Result<ArrayRef, Error> {
+    let wanted = layouts
+        .current()
+        .columns
+        .get(column)
+        .map(|column| arrow_type(column.data_type));
+    match wanted {
+        Some(wanted) if wanted != *stored.data_type() => arrow::compute::cast(&stored, &wanted)
+            .map_err(|_| Error::corrupt("segment", "a column has another type")),
+        _ => Ok(stored),
+    }
+}
+
+/// An open segment.
+pub(crate) struct SegmentFile {
+    pub reader: Reader,
+    layouts: Arc<Layouts>,
+}
+
+impl SegmentFile {
+    pub async fn open(
+        snapshot: &Snapshot,
+        layouts: &Arc<Layouts>,
+        segment: Segment,
+    ) -> Result<Self, Error> {
+        let version = version_of(layouts, &segment)?;
+        let storage = super::storage(snapshot, &segment.place.storage)?;
+        let reader =
+            Reader::open(snapshot.files()?, storage, segment, || schema_of(version)).await?;
+        Ok(Self {
+            reader,
+            layouts: Arc::clone(layouts),
+        })
+    }
+
+    /// Rows that may be read at once. A row group bounds what is stored, but not what was added to the table since.
+    pub fn rows_max(&self) -> usize {
+        let (current, stored) = (self.layouts.current(), &self.reader.segment().columns);
+        let newest_stored = stored.iter().map(|column| column.id).max();
+        let added = current
+            .columns
+            .iter()
+            .filter(|column| Some(column.id) > newest_stored);
+        let bytes = added.map(|column| match column.data_type {
+            DataType::Embedding(length) => length as usize * size_of::<f32>(),
+            _ => size_of::<i128>() + column.initial.heap_bytes(),
+        });
+        FILLED_BYTES_MAX.div_ceil(bytes.sum::<usize>().max(1))
+    }
+
+    pub async fn seqs(&self, picked: &Picked) -> Result<ArrayRef, Error> {
+        Ok(self
+            .reader
+            .read(picked, &[self.reader.segment().columns.len()])
+            .await?
+            .remove(0))
+    }
+
+    pub async fn read(&self, picked: &Picked, columns: &[usize]) -> Result<Vec<ArrayRef>, Error> {
+        let positions = self.positions(columns);
+        let stored: Vec<usize> = positions.iter().copied().flatten().collect();
+        let mut stored = self.reader.read(picked, &stored).await?.into_iter();
+        let layouts = &self.layouts;
+        let array = |(&column, position): (&usize, Option<usize>)| match position
+            .and_then(|_| stored.next())
+        {
+            Some(array) => widened(layouts, column, array),
+            None => repeated(
+                layouts.initial(column),
+                layouts.current().columns[column].data_type,
+                picked.rows(),
+            ),
+        };
+        columns.iter().zip(positions).map(array).collect()
+    }
+
+    /// The rows of a row group in runs, with the bounds of these columns in each.
+    pub fn bounded_runs(
+        &self,
+        group: usize,
+        columns: &[usize],
+    ) -> Result<(Vec<Run>, Vec<Option<ColumnBounds>>), Error> {
+        let (runs, stored) = self.reader.bounded_runs(group, &self.positions(columns))?;
+        let bounds = columns.iter().zip(stored).map(|(column, stored)| {
+            stored
+                .map(|stored| widened_bounds(&self.layouts, *column, stored))
+                .transpose()
+        });
+        Ok((runs, bounds.collect::<Result<_, _>>()?))
+    }
+
+    fn positions(&self, columns: &[usize]) -> Vec<Option<usize>> {
+        columns
+            .iter()
+            .map(|column| position(&self.layouts, self.reader.segment(), *column))
+            .collect()
+    }
+}

@@ -1,0 +1,139 @@
+//! The one operation that makes segments: the live rows of a range go into a new file. Over hot rows it is a flush, over
+//! segments a compaction.
+
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use bytes::Bytes;
+use kalam_model::{Begun, ColumnDef, ColumnSummary, Segment, SeqRange, TableDef, Timestamp, Value};
+use kalam_segment::{Storage, Writer, names};
+
+use super::file::{bound_type, schema_of, seqs_of};
+use crate::arrow_values::stored_values;
+use crate::error::Error;
+use crate::hot::Direction;
+use crate::key::Slice;
+use crate::layout::Layouts;
+use crate::slice::{Batches, SliceReader, Wanted};
+use crate::snapshot::Snapshot;
+
+const BATCH_ROWS: usize = 8_192;
+
+/// Parquet cuts bounds, but keeps a maximum whole that it cannot round up.
+const BOUND_BYTES_MAX: usize = 64;
+
+/// Makes the file of a segment in memory, step by step.
+pub struct Maker {
+    begun: Begun,
+    table: Arc<TableDef>,
+    batches: Batches,
+    writer: Writer,
+    /// Of the rows so far.
+    seqs: Option<SeqRange>,
+}
+
+/// A file that no storage has yet.
+pub struct Made {
+    segment: Segment,
+    bytes: Bytes,
+}
+
+impl Maker {
+    /// The snapshot is that of the segment's own position: each row that is dead under its name must be in the file.
+    pub fn new(snapshot: &Snapshot, layouts: &Arc<Layouts>, begun: Begun) -> Result<Self, Error> {
+        let table = Arc::clone(layouts.current());
+        let reader = SliceReader::new(
+            snapshot,
+            layouts,
+            Slice::new(table.number, &begun.folder.scope),
+            Timestamp::default(),
+        );
+        Ok(Self {
+            batches: reader.batches(Wanted::everything(&table), begun.seqs, Direction::Forward)?,
+            writer: Writer::new(schema_of(&table))?,
+            begun,
+            table,
+            seqs: None,
+        })
+    }
+
+    /// Takes the next rows; false after the last.
+    pub async fn step(&mut self) -> Result<bool, Error> {
+        let Some(columns) = self.batches.next(BATCH_ROWS, usize::MAX).await? else {
+            return Ok(false);
+        };
+        if columns.rows > 0 {
+            for seq in seqs_of(&columns.arrays[self.table.columns.len()]) {
+                self.seqs.get_or_insert(SeqRange::new(seq, seq)).last = seq;
+            }
+            self.writer.append(columns.arrays)?;
+        }
+        Ok(true)
+    }
+
+    /// `None` if no row lived in the range.
+    pub fn finish(self, now: Timestamp) -> Result<Option<Made>, Error> {
+        let Some((written, seqs)) = self.writer.finish()?.zip(self.seqs) else {
+            return Ok(None);
+        };
+        let columns = self
+            .table
+            .columns
+            .iter()
+            .zip(written.nulls)
+            .zip(written.bounds);
+        let segment = Segment {
+            name: self.begun.name,
+            place: self.begun.folder.place,
+            seqs,
+            rows: written.rows,
+            bytes: written.bytes.len() as u64,
+            tail_bytes: written.tail_bytes,
+            tail_crc: written.tail_crc,
+            schema_version: self.table.schema_version,
+            written_at: now,
+            columns: columns
+                .map(|((column, nulls), bounds)| summary(column, nulls, bounds))
+                .collect::<Result<_, _>>()?,
+        };
+        Ok(Some(Made {
+            segment,
+            bytes: written.bytes,
+        }))
+    }
+}
+
+impl Made {
+    /// The segment may be added once this has returned.
+    pub async fn store(self, storage: &Storage) -> Result<Segment, Error> {
+        storage
+            .put(
+                &names::path(&self.segment.place, self.segment.name),
+                self.bytes,
+            )
+            .await?;
+        Ok(self.segment)
+    }
+}
+
+fn summary(
+    column: &ColumnDef,
+    nulls: u64,
+    bounds: Option<[ArrayRef; 2]>,
+) -> Result<ColumnSummary, Error> {
+    let bound = |end: usize| -> Result<Value, Error> {
+        let value = bounds
+            .as_ref()
+            .and_then(|bounds| stored_values(bound_type(column.data_type), &bounds[end]).next());
+        Ok(value
+            .transpose()?
+            .filter(|value| value.heap_bytes() <= BOUND_BYTES_MAX)
+            .unwrap_or(Value::Null))
+    };
+    Ok(ColumnSummary {
+        id: column.id,
+        min: bound(0)?,
+        max: bound(1)?,
+        nulls,
+    })
+}

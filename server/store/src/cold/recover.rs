@@ -1,0 +1,376 @@
+//! Makes a database from the folder of the storage `local` alone: tables from manifests, keys from files.
+//!
+//! Of two rows with one key the higher seq wins. A row that is marked dead stays dead: its newer version may have been
+//! deleted while it was hot. No file is changed.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use kalam_model::{
+    Authentication, FileWork, GroupId, NamespaceDef, Place, Role, Scope, Segment, SeqId, SeqRange,
+    SliceFolder, TableDef, TableId, TableNumber, TableOptions, Timestamp, UserId, UserRecord,
+};
+use kalam_segment::manifest::Manifest;
+use kalam_segment::{FileOptions, names, wait};
+
+use crate::batch::{Batch, Sync};
+use crate::census::{Census, Having};
+use crate::db::{Store, StoreOptions, folder_error};
+use crate::error::Error;
+use crate::hot::{self, Direction};
+use crate::key::Slice;
+use crate::layout::Layouts;
+use crate::meta::{self, AtRisk, Replaced, Whole};
+use crate::slice::SliceReader;
+
+/// Keys of one commit.
+const COMMIT_ROWS: u64 = 10_000;
+
+/// What came back.
+#[derive(Debug, Default)]
+pub struct Recovered {
+    pub tables: usize,
+    pub rows: u64,
+}
+
+/// Whether there are manifests and no database. An empty one would take their folders for its own.
+pub fn is_database_lost(database: &Path, local: &Path) -> Result<bool, Error> {
+    if fs::read_dir(database).is_ok_and(|mut entries| entries.next().is_some()) || !local.exists() {
+        return Ok(false);
+    }
+    let mut at_manifest = |path: &Path| {
+        Ok(if path.ends_with(names::MANIFEST) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        })
+    };
+    Ok(walk(local, &mut at_manifest)?.is_break())
+}
+
+/// Builds the database beside its place and renames it, so that a crash leaves none. Every user with files gets a locked
+/// account but `root`, which the first start makes.
+pub fn rebuild(
+    database: &Path,
+    local: &Path,
+    root: &str,
+    now: Timestamp,
+) -> Result<Recovered, Error> {
+    let beside = database.with_extension("recovering");
+    if beside.exists() {
+        fs::remove_dir_all(&beside).map_err(|source| folder_error(&beside, source))?;
+    }
+    let files = FileOptions {
+        local: Some(local.to_owned()),
+        ..FileOptions::default()
+    };
+    let store = Store::open(&beside, &StoreOptions::default())?.with_files(files);
+    let recovered = Recovery {
+        store,
+        local,
+        root,
+        now,
+        tables: BTreeMap::new(),
+        numbers: BTreeMap::new(),
+        last_seq: SeqId::ZERO,
+    }
+    .run()?;
+    let renamed = fs::rename(&beside, database)
+        .and_then(|()| fs::File::open(database.join(".."))?.sync_all());
+    renamed.map_err(|source| folder_error(database, source))?;
+    Ok(recovered)
+}
+
+fn walk(
+    folder: &Path,
+    visit: &mut impl FnMut(&Path) -> Result<ControlFlow<()>, Error>,
+) -> Result<ControlFlow<()>, Error> {
+    let unreadable = |source| folder_error(folder, source);
+    for entry in fs::read_dir(folder).map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        let is_folder =
+            entry.file_type().map_err(unreadable)?.is_dir() && entry.file_name() != "lost+found";
+        let flow = if is_folder {
+            walk(&entry.path(), visit)?
+        } else {
+            visit(&entry.path())?
+        };
+        if flow.is_break() {
+            return Ok(flow);
+        }
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+fn read(path: &Path) -> Result<Manifest, Error> {
+    let json = fs::read(path).map_err(|error| unrecoverable(path, &error))?;
+    Manifest::decode(&json).map_err(|error| unrecoverable(path, &error))
+}
+
+fn unrecoverable(path: &Path, reason: &impl ToString) -> Error {
+    Error::Unrecoverable {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
+}
+
+/// The folder of a file below `top`, as a place in `local`.
+fn place_of(file: &Path, top: &Path) -> Option<Place> {
+    let folder = file
+        .parent()?
+        .strip_prefix(top)
+        .ok()?
+        .to_str()
+        .filter(|folder| !folder.is_empty())?;
+    Some(Place {
+        storage: TableOptions::LOCAL_STORAGE.to_owned(),
+        folder: folder.to_owned(),
+    })
+}
+
+struct FoundTable {
+    /// The first manifest that named it.
+    manifest: PathBuf,
+    /// Oldest first.
+    versions: Vec<TableDef>,
+}
+
+struct Recovery<'a> {
+    store: Store,
+    local: &'a Path,
+    root: &'a str,
+    now: Timestamp,
+    tables: BTreeMap<TableNumber, FoundTable>,
+    numbers: BTreeMap<TableId, TableNumber>,
+    last_seq: SeqId,
+}
+
+impl Recovery<'_> {
+    fn run(mut self) -> Result<Recovered, Error> {
+        let (mut manifests, mut replaced) = (Vec::<PathBuf>::new(), Vec::new());
+        let waiting = self.local.join(names::REPLACED);
+        let _ = walk(self.local, &mut |path| {
+            manifests.extend(path.ends_with(names::MANIFEST).then(|| path.to_owned()));
+            replaced
+                .extend(place_of(path, &waiting).zip(path.to_str().and_then(names::segment_of)));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        for path in &manifests {
+            read(path)?
+                .versions
+                .into_iter()
+                .try_for_each(|version| self.learn(path, version))?;
+        }
+        self.put_tables()?;
+        for path in &manifests {
+            self.put_folder(path)?;
+        }
+        let mut recovered = Recovered {
+            tables: self.tables.len(),
+            rows: 0,
+        };
+        for FoundTable { versions, .. } in self.tables.values() {
+            recovered.rows += self.put_keys(&Arc::new(Layouts::new(versions.clone())))?;
+        }
+        let mut batch = self.store.batch();
+        for (place, name) in replaced {
+            let user = match meta::FOLDERS
+                .get(&batch, &place)?
+                .map(|folder| folder.scope)
+            {
+                Some(Scope::User(user)) => Some(user),
+                _ => None,
+            };
+            let file = Replaced {
+                name,
+                place,
+                user,
+                at: self.now,
+                sequence: 0,
+            };
+            meta::REPLACED.put(&mut batch, &(file.at, name), &file);
+        }
+        meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &self.last_seq);
+        // So the start raises the resume floor, and every live query loads anew (I6).
+        meta::AT_RISK.put(&mut batch, &Whole, &AtRisk::Everything);
+        batch.commit(Sync::Yes)?;
+        self.store.flush()?;
+        Ok(recovered)
+    }
+
+    /// Refuses two tables with one name or one number. Nothing says which is the live one: after a backup was restored, it may
+    /// be the older.
+    fn learn(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
+        TableOptions::LOCAL_STORAGE.clone_into(&mut version.options.storage_id);
+        let number = self
+            .numbers
+            .entry(version.id.clone())
+            .or_insert(version.number);
+        let found = self.tables.entry(*number).or_insert_with(|| FoundTable {
+            manifest: manifest.to_owned(),
+            versions: vec![version.clone()],
+        });
+        let known = &found.versions[0];
+        if (&known.id, known.number, known.created_at)
+            != (&version.id, version.number, version.created_at)
+        {
+            return Err(Error::RivalTables {
+                manifests: [found.manifest.clone(), manifest.to_owned()],
+            });
+        }
+        if let Err(index) = found
+            .versions
+            .binary_search_by_key(&version.schema_version, |known| known.schema_version)
+        {
+            found.versions.insert(index, version);
+        }
+        Ok(())
+    }
+
+    fn put_tables(&self) -> Result<(), Error> {
+        let mut batch = self.store.batch();
+        batch.use_cold_tier();
+        for def in self.tables.values().flat_map(|found| &found.versions) {
+            let namespace = NamespaceDef {
+                name: def.id.namespace.clone(),
+                description: None,
+                created_at: def.created_at,
+            };
+            meta::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
+            meta::TABLES.put(&mut batch, &def.id, def);
+            meta::TABLE_HISTORY.put(&mut batch, &(def.number, def.schema_version), def);
+        }
+        let next = self
+            .tables
+            .last_key_value()
+            .map_or(1, |(number, _)| u64::from(number.0) + 1);
+        meta::COUNTERS.put(&mut batch, meta::TABLE_COUNTER, &next);
+        batch.commit(Sync::No)
+    }
+
+    fn put_folder(&mut self, path: &Path) -> Result<(), Error> {
+        let Manifest {
+            versions,
+            scope,
+            segments,
+        } = read(path)?;
+        let place = place_of(path, self.local)
+            .ok_or_else(|| unrecoverable(path, &"it needs a folder of its own"))?;
+        let folder = SliceFolder {
+            table: versions[0].number,
+            scope,
+            place,
+        };
+        let mut batch = self.store.batch();
+        meta::FOLDERS.put(&mut batch, &folder.place, &folder);
+        let work = (FileWork::Folder(folder.clone()), SeqId::ZERO);
+        meta::FILE_WORK.put(&mut batch, &work, &work);
+        if let Scope::User(user) = &folder.scope
+            && user.as_str() != self.root
+        {
+            meta::USERS.put(&mut batch, user, &locked_account(user, self.now));
+        }
+        for (segment, dead) in segments {
+            self.last_seq = self.last_seq.max(segment.name);
+            let segment = Segment {
+                place: folder.place.clone(),
+                ..segment
+            };
+            self.put_segment(&mut batch, &Slice::of(&folder), &segment, &dead)?;
+        }
+        batch.commit(Sync::No)
+    }
+
+    /// Two folders of a slice may both list some rows, if one manifest is late: the newer segment has replaced the other.
+    fn put_segment(
+        &self,
+        batch: &mut Batch,
+        slice: &Slice,
+        segment: &Segment,
+        dead: &[SeqId],
+    ) -> Result<(), Error> {
+        let path = self.local.join(names::path(&segment.place, segment.name));
+        match wait(kalam_segment::verify(&self.store.files()?.local(), segment)) {
+            Ok(()) => {}
+            Err(kalam_segment::Error::Missing { .. }) => {
+                tracing::warn!(path = %path.display(), rows = segment.rows, "the file is missing: its rows are given up");
+                return Ok(());
+            }
+            Err(error) => return Err(unrecoverable(&path, &error.for_administrators())),
+        }
+        let others = super::segments(batch, slice, segment.seqs)?;
+        if others.iter().all(|other| other.name < segment.name) {
+            super::replace(batch, slice, segment.seqs, Some(segment))?;
+        } else if others.iter().all(|other| other.name != segment.name) {
+            return Ok(());
+        }
+        dead.iter()
+            .for_each(|seq| super::mark_dead(batch, slice, segment.name, *seq));
+        Ok(())
+    }
+
+    /// Says how many rows the table has.
+    fn put_keys(&self, layouts: &Arc<Layouts>) -> Result<u64, Error> {
+        let (snapshot, table) = (self.store.snapshot(), layouts.current().number);
+        let (mut census, mut count) = (Census::new(table, Having::Segments), 0);
+        loop {
+            let page = census.next_page(&snapshot)?;
+            if page.is_empty() {
+                return Ok(count);
+            }
+            for found in page {
+                let reader = SliceReader::new(
+                    &snapshot,
+                    layouts,
+                    Slice::new(table, &found.scope),
+                    self.now,
+                );
+                count += wait(self.put_keys_of(&reader, layouts))?;
+            }
+        }
+    }
+
+    async fn put_keys_of(&self, reader: &SliceReader, layouts: &Layouts) -> Result<u64, Error> {
+        let (slice, mut batch, mut count) = (reader.slice(), self.store.batch(), 0_u64);
+        let mut rows = reader.rows(SeqRange::ALL, Direction::Reverse)?;
+        while let Some((seq, row)) = rows.next().await? {
+            let key = layouts
+                .key_of(&row)
+                .ok_or(Error::corrupt("segment", "a row has no key"))?;
+            if hot::live_seq(&batch, slice, &key)?.is_some() {
+                for segment in super::segments(&batch, slice, SeqRange::new(seq, seq))? {
+                    super::mark_dead(&mut batch, slice, segment.name, seq);
+                }
+                continue;
+            }
+            hot::put_key(&mut batch, slice, &key, seq);
+            count += 1;
+            if count.is_multiple_of(COMMIT_ROWS) {
+                std::mem::replace(&mut batch, self.store.batch()).commit(Sync::No)?;
+            }
+        }
+        batch.commit(Sync::No)?;
+        Ok(count)
+    }
+}
+
+fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
+    UserRecord {
+        id: id.clone(),
+        role: Role::User,
+        email: None,
+        authentication: Authentication::Internal,
+        storage_id: None,
+        // Seconds since 1970: above the version of any token that was given out.
+        version: u32::try_from(now.unix_ms() / 1_000).unwrap_or(u32::MAX / 2),
+        revision: 1,
+        created_at: now,
+        updated_at: now,
+        deleted_at: None,
+        purged_at: None,
+        last_seen: None,
+    }
+}

@@ -1,0 +1,387 @@
+//! The part of a scan that reads segments.
+//!
+//! Seqs and bounds rule out segments, then pages. Of the rest, some rows are picked and narrowed step by step, each of which
+//! decodes only what the one before has left: by `_seq` to those that live and are wanted, by the filter, by the limit.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, BooleanArray, UInt64Array};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::take_arrays;
+use kalam_model::{Row, Segment, SeqId, SeqRange};
+use kalam_segment::{Picked, Run, give_way};
+
+use super::SliceReader;
+use super::wanted::{Bounds, Columns, Wanted};
+use crate::cold;
+use crate::cold::file::{self, SegmentFile, seqs_of};
+use crate::error::Error;
+use crate::hot::Direction;
+
+/// Even for a small limit so many rows are picked: most of them may be dead.
+const PICKED_ROWS_MIN: usize = 1_024;
+
+/// Rows among which named ones are looked for at once: a few milliseconds.
+const SEARCHED_ROWS: usize = 16_384;
+
+/// Which rows are wanted.
+pub(super) enum Seqs {
+    Range(SeqRange),
+    /// In rising order, each once.
+    Named(Vec<SeqId>),
+}
+
+impl Seqs {
+    pub fn named(mut seqs: Vec<SeqId>) -> Self {
+        seqs.sort_unstable();
+        seqs.dedup();
+        Self::Named(seqs)
+    }
+
+    pub fn span(&self) -> SeqRange {
+        match self {
+            Self::Range(range) => *range,
+            Self::Named(seqs) => SeqRange::new(
+                seqs.first().copied().unwrap_or(SeqId(1)),
+                seqs.last().copied().unwrap_or_default(),
+            ),
+        }
+    }
+
+    /// `None` if none are named.
+    pub fn named_in(&self, range: SeqRange) -> Option<&[SeqId]> {
+        let Self::Named(seqs) = self else { return None };
+        let rest = &seqs[seqs.partition_point(|seq| *seq < range.first)..];
+        Some(&rest[..rest.partition_point(|seq| *seq <= range.last)])
+    }
+
+    fn has_some_of(&self, range: SeqRange) -> bool {
+        self.named_in(range)
+            .map_or_else(|| self.span().overlaps(range), |named| !named.is_empty())
+    }
+
+    fn has_all_of(&self, other: SeqRange) -> bool {
+        matches!(self, Self::Range(range) if range.covers(other))
+    }
+}
+
+/// Those of the seqs that are live rows of segments. Ends early once they have more than `bytes_max`.
+pub(super) async fn rows_at(
+    reader: &SliceReader,
+    seqs: Vec<SeqId>,
+    bytes_max: usize,
+) -> Result<BTreeMap<SeqId, Row>, Error> {
+    let (table, count, seqs) = (reader.layouts.current(), seqs.len(), Seqs::named(seqs));
+    let segments = cold::segments(&reader.snapshot, &reader.slice, seqs.span())?;
+    let mut rows = ColdRows::new(
+        reader,
+        Wanted::everything(table),
+        segments,
+        seqs,
+        Direction::Forward,
+    );
+    let (mut found, mut bytes) = (BTreeMap::new(), 0);
+    while let Some(columns) = rows.next(SEARCHED_ROWS, usize::MAX).await? {
+        for (seq, row) in columns.into_rows(table)? {
+            bytes += row.encoded_bytes();
+            found.insert(seq, row);
+        }
+        if found.len() == count || bytes > bytes_max {
+            break;
+        }
+        give_way().await;
+    }
+    Ok(found)
+}
+
+/// The live rows of some segments, in order.
+pub(super) struct ColdRows {
+    request: Request,
+    segments: VecDeque<Segment>,
+    current: Current,
+}
+
+/// What stays the same during a scan.
+struct Request {
+    reader: SliceReader,
+    wanted: Arc<Wanted>,
+    seqs: Seqs,
+    direction: Direction,
+}
+
+/// What is left of the segment that is being read.
+enum Current {
+    /// So many rows, of which nothing is wanted but their number: no file is opened.
+    Counted(usize),
+    File(Box<OpenFile>),
+}
+
+struct OpenFile {
+    file: SegmentFile,
+    groups: VecDeque<usize>,
+    /// What is left of this row group.
+    group: usize,
+    runs: VecDeque<Run>,
+}
+
+impl ColdRows {
+    pub fn new(
+        reader: &SliceReader,
+        wanted: Arc<Wanted>,
+        segments: Vec<Segment>,
+        seqs: Seqs,
+        direction: Direction,
+    ) -> Self {
+        Self {
+            request: Request {
+                reader: reader.clone(),
+                wanted,
+                seqs,
+                direction,
+            },
+            segments: segments.into(),
+            current: Current::Counted(0),
+        }
+    }
+
+    /// As [`Batches::next`](super::Batches::next).
+    pub async fn next(
+        &mut self,
+        batch_rows: usize,
+        limit: usize,
+    ) -> Result<Option<Columns>, Error> {
+        let request = &self.request;
+        let rows_max = if request.wanted.filter.is_none() {
+            batch_rows.min(limit.max(PICKED_ROWS_MIN))
+        } else {
+            batch_rows
+        };
+        loop {
+            match &mut self.current {
+                Current::Counted(0) => match request.take(&mut self.segments) {
+                    Some(segment) => self.current = request.open(segment).await?,
+                    None => return Ok(None),
+                },
+                Current::Counted(left) => {
+                    let rows = batch_rows.min(limit).min(*left);
+                    *left -= rows;
+                    return Ok(Some(Columns::counted(rows)));
+                }
+                Current::File(open) if open.runs.is_empty() => match request.take(&mut open.groups)
+                {
+                    Some(group) => {
+                        (open.group, open.runs) = (group, request.runs(&open.file, group)?)
+                    }
+                    None => self.current = Current::Counted(0),
+                },
+                Current::File(open) => {
+                    let runs =
+                        request.take_rows(&mut open.runs, rows_max.min(open.file.rows_max()));
+                    return request.read(open, &runs, limit).await.map(Some);
+                }
+            }
+        }
+    }
+}
+
+impl Request {
+    fn take<T>(&self, queue: &mut VecDeque<T>) -> Option<T> {
+        match self.direction {
+            Direction::Forward => queue.pop_front(),
+            Direction::Reverse => queue.pop_back(),
+        }
+    }
+
+    async fn open(&self, segment: Segment) -> Result<Current, Error> {
+        let SliceReader {
+            snapshot,
+            layouts,
+            slice,
+            ..
+        } = &self.reader;
+        if !self.seqs.has_some_of(segment.seqs) || !self.may_pass(&segment)? {
+            return Ok(Current::Counted(0));
+        }
+        if self.wanted.only_counts() && self.seqs.has_all_of(segment.seqs) {
+            let live = segment
+                .rows
+                .saturating_sub(cold::dead_rows(snapshot, slice, &segment)?);
+            return Ok(Current::Counted(live as usize));
+        }
+        let file = SegmentFile::open(snapshot, layouts, segment).await?;
+        let groups = file.reader.groups();
+        let groups = (0..groups.len())
+            .filter(|group| self.seqs.has_some_of(span_of(&groups[*group])))
+            .collect();
+        Ok(Current::File(Box::new(OpenFile {
+            file,
+            groups,
+            group: 0,
+            runs: VecDeque::new(),
+        })))
+    }
+
+    fn may_pass(&self, segment: &Segment) -> Result<bool, Error> {
+        let Some((filter, may_pass)) = self
+            .wanted
+            .filter
+            .as_ref()
+            .and_then(|filter| Some((filter, filter.may_pass.as_ref()?)))
+        else {
+            return Ok(true);
+        };
+        let columns = filter
+            .columns
+            .iter()
+            .map(|column| file::bounds(&self.reader.layouts, segment, *column));
+        let bounds = Bounds {
+            sets: 1,
+            columns: columns.collect::<Result<_, _>>()?,
+        };
+        Ok(may_pass(&bounds).map_err(Error::Filter)? == [true])
+    }
+
+    /// The runs of a row group in which a wanted row may be.
+    fn runs(&self, file: &SegmentFile, group: usize) -> Result<VecDeque<Run>, Error> {
+        let is_wanted = |run: &Run| self.seqs.has_some_of(run.seqs);
+        let pages = &file.reader.groups()[group];
+        if let Some(filter) = &self.wanted.filter
+            && let Some(may_pass) = &filter.may_pass
+        {
+            let (runs, columns) = file.bounded_runs(group, &filter.columns)?;
+            let may_pass = may_pass(&Bounds {
+                sets: runs.len(),
+                columns,
+            })
+            .map_err(Error::Filter)?;
+            return Ok(runs
+                .into_iter()
+                .zip(may_pass)
+                .filter_map(|(run, may)| may.then_some(run))
+                .filter(is_wanted)
+                .collect());
+        }
+        Ok(pages.iter().filter(|run| is_wanted(run)).cloned().collect())
+    }
+
+    /// The next runs with so many rows at most, in the order of the file. Only a run that is too long by itself is cut.
+    fn take_rows(&self, runs: &mut VecDeque<Run>, rows_max: usize) -> Vec<Run> {
+        let is_forward = self.direction == Direction::Forward;
+        let (mut taken, mut left) = (Vec::new(), rows_max);
+        while let Some(next) = if is_forward {
+            runs.front_mut()
+        } else {
+            runs.back_mut()
+        } {
+            if next.rows.len() <= left {
+                left -= next.rows.len();
+                taken.extend(self.take(runs));
+                continue;
+            }
+            if taken.is_empty() {
+                let (start, end) = (next.rows.start, next.rows.end);
+                let (rows, rest) = if is_forward {
+                    (start..start + left, start + left..end)
+                } else {
+                    (end - left..end, start..end - left)
+                };
+                taken.push(Run {
+                    rows,
+                    seqs: next.seqs,
+                });
+                next.rows = rest;
+            }
+            break;
+        }
+        taken.sort_by_key(|run| run.rows.start);
+        taken
+    }
+
+    async fn read(&self, open: &OpenFile, runs: &[Run], limit: usize) -> Result<Columns, Error> {
+        let file = &open.file;
+        let mut picked = file.reader.pick(open.group, runs);
+        self.keep_live(file, &mut picked, span_of(runs)).await?;
+        if let Some(filter) = &self.wanted.filter
+            && picked.rows() > 0
+        {
+            let arrays = file.read(&picked, &filter.columns).await?;
+            picked.narrow(filter.passing(Columns {
+                arrays,
+                rows: picked.rows(),
+            })?);
+        }
+        let (found, is_forward) = (picked.rows(), self.direction == Direction::Forward);
+        if found > limit {
+            let kept = if is_forward {
+                0..limit
+            } else {
+                found - limit..found
+            };
+            picked.narrow(BooleanBuffer::collect_bool(found, |row| kept.contains(&row)).into());
+        }
+        let rows = found.min(limit);
+        if rows == 0 {
+            return Ok(Columns::default());
+        }
+        let arrays = file.read(&picked, &self.wanted.columns).await?;
+        Ok(Columns {
+            arrays: if is_forward {
+                arrays
+            } else {
+                reversed(&arrays, rows)
+            },
+            rows,
+        })
+    }
+
+    /// Before the filter, which might fail on a row that is not there for its statement.
+    async fn keep_live(
+        &self,
+        file: &SegmentFile,
+        picked: &mut Picked,
+        span: SeqRange,
+    ) -> Result<(), Error> {
+        let (
+            SliceReader {
+                snapshot, slice, ..
+            },
+            name,
+        ) = (&self.reader, file.reader.segment().name);
+        if let Some(named) = self.seqs.named_in(span) {
+            let mut live = Vec::with_capacity(named.len());
+            for &seq in named {
+                live.extend((!cold::is_dead(snapshot, slice, name, seq)?).then_some(seq));
+            }
+            picked.narrow(mask(&file.seqs(picked).await?, &live, |_, is_live| is_live));
+            return Ok(());
+        }
+        let (range, dead) = (self.seqs.span(), cold::dead(snapshot, slice, name, span)?);
+        if !dead.is_empty() || !range.covers(span) {
+            picked.narrow(mask(&file.seqs(picked).await?, &dead, |seq, is_dead| {
+                !is_dead && range.contains(seq)
+            }));
+        }
+        Ok(())
+    }
+}
+
+/// Of runs in the order of the file, at least one.
+fn span_of(runs: &[Run]) -> SeqRange {
+    SeqRange::new(runs[0].seqs.first, runs[runs.len() - 1].seqs.last)
+}
+
+/// Asks `keep` of each seq, and tells it whether that is in the list. Both are in rising order.
+fn mask(seqs: &ArrayRef, list: &[SeqId], keep: impl Fn(SeqId, bool) -> bool) -> BooleanArray {
+    let mut list = list.iter().peekable();
+    let kept = seqs_of(seqs).map(|seq| {
+        while list.next_if(|listed| **listed < seq).is_some() {}
+        keep(seq, list.peek() == Some(&&seq))
+    });
+    kept.collect::<BooleanBuffer>().into()
+}
+
+fn reversed(arrays: &[ArrayRef], rows: usize) -> Vec<ArrayRef> {
+    let backwards = UInt64Array::from_iter_values((0..rows as u64).rev());
+    take_arrays(arrays, &backwards, None).expect("each row is taken once")
+}

@@ -1,0 +1,112 @@
+//! Rows by key or by seq, one after the other. A cold one brings those that will be asked for next, since a page costs the
+//! same for one row as for all of them.
+
+use std::collections::BTreeMap;
+
+use kalam_model::{Row, RowKey, SeqId};
+
+use super::SliceReader;
+use super::cold::{self, Seqs};
+use crate::db::Reader as _;
+use crate::error::Error;
+
+/// What is read ahead at most.
+const AHEAD_ROWS: usize = 1_024;
+const AHEAD_BYTES: usize = 4 << 20;
+
+/// Finds single rows of a slice.
+pub struct Lookup {
+    reader: SliceReader,
+    /// What segments were asked for last, with the row if it lives there.
+    fetched: BTreeMap<SeqId, Option<Row>>,
+    /// Falls when rows turn out too large for so many.
+    ahead_rows: usize,
+}
+
+impl Lookup {
+    #[must_use]
+    pub fn new(reader: SliceReader) -> Self {
+        Self {
+            reader,
+            fetched: BTreeMap::new(),
+            ahead_rows: AHEAD_ROWS,
+        }
+    }
+
+    #[must_use]
+    pub fn reader(&self) -> &SliceReader {
+        &self.reader
+    }
+
+    /// The live row of a key. `upcoming` are the keys that follow.
+    pub async fn by_key(
+        &mut self,
+        key: &RowKey,
+        upcoming: &[RowKey],
+    ) -> Result<Option<(SeqId, Row)>, Error> {
+        let Some(seq) = self.reader.seq_of(key)? else {
+            return Ok(None);
+        };
+        let mut row = self.at_hand(seq)?;
+        if row.is_none() {
+            let mut seqs = Vec::new();
+            for key in upcoming.iter().take(self.ahead_rows) {
+                seqs.extend(self.reader.seq_of(key)?);
+            }
+            row = Box::pin(self.fetch(seq, &seqs)).await?;
+        }
+        let row = row.ok_or(Error::corrupt("key entry", "leads to no row"))?;
+        Ok(Some((seq, row)))
+    }
+
+    /// The row of a seq, if it lives. `upcoming` are the seqs that follow.
+    pub async fn by_seq(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {
+        match self.at_hand(seq)? {
+            None if !self.fetched.contains_key(&seq) => Box::pin(self.fetch(seq, upcoming)).await,
+            row => Ok(row),
+        }
+    }
+
+    /// Those of some live versions that lie in segments, in rising order. A write has to tell `apply` about them.
+    pub fn cold_of(&self, versions: impl Iterator<Item = SeqId>) -> Result<Vec<SeqId>, Error> {
+        let SliceReader {
+            snapshot, slice, ..
+        } = &self.reader;
+        if !snapshot.may_have_segments() {
+            return Ok(Vec::new());
+        }
+        let versions = Seqs::named(versions.collect());
+        let segments = crate::cold::segments(snapshot, slice, versions.span())?;
+        Ok(segments
+            .iter()
+            .filter_map(|segment| versions.named_in(segment.seqs))
+            .flatten()
+            .copied()
+            .collect())
+    }
+
+    fn at_hand(&self, seq: SeqId) -> Result<Option<Row>, Error> {
+        match self.fetched.get(&seq) {
+            Some(Some(row)) => Ok(Some(row.clone())),
+            _ => self.reader.hot_row(seq),
+        }
+    }
+
+    async fn fetch(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {
+        loop {
+            let mut asked = [&upcoming[..upcoming.len().min(self.ahead_rows)], &[seq]].concat();
+            let found = cold::rows_at(&self.reader, asked.clone(), AHEAD_BYTES).await?;
+            if found.values().map(Row::encoded_bytes).sum::<usize>() > AHEAD_BYTES {
+                // The search ended early, so it says nothing of the others.
+                asked.clear();
+                self.ahead_rows = found.len() / 2;
+            }
+            self.fetched = asked.into_iter().map(|seq| (seq, None)).collect();
+            self.fetched
+                .extend(found.into_iter().map(|(seq, row)| (seq, Some(row))));
+            if let Some(row) = self.fetched.get(&seq) {
+                return Ok(row.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! What ALTER asks of all slices of a table: is there a row, or one with NULL in a column? It learns nothing else (I8).
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use arrow::array::Array as _;
+use kalam_model::{Segment, SeqId, SeqRange, TableKind, Timestamp};
+use kalam_segment::wait;
+
+use super::{SliceReader, Wanted};
+use crate::census::{Census, Having};
+use crate::cold::{self, file};
+use crate::db::Family;
+use crate::error::Error;
+use crate::hot::{self, Direction};
+use crate::key::Slice;
+use crate::layout::Layouts;
+use crate::snapshot::Snapshot;
+use crate::{row_codec, stream};
+
+const BATCH_ROWS: usize = 8_192;
+
+/// A search in one snapshot. Its methods block.
+#[derive(Clone)]
+pub struct RowSearch {
+    pub snapshot: Snapshot,
+    pub layouts: Arc<Layouts>,
+    /// The position of the column that is NULL; without it any row counts.
+    pub null_column: Option<usize>,
+    pub now: Timestamp,
+}
+
+impl RowSearch {
+    /// Looks in segments only. That may read files, so it is done before writers are kept out.
+    pub fn finds_early(&self) -> Result<bool, Error> {
+        self.finds_cold(None)
+    }
+
+    /// Looks everywhere but in the segments in which an early search found nothing: no row joins a segment.
+    pub fn finds(&self, early: Option<&Self>) -> Result<bool, Error> {
+        let early = early.filter(|early| {
+            Arc::ptr_eq(&early.layouts, &self.layouts) && early.null_column == self.null_column
+        });
+        Ok(self.finds_hot()? || self.finds_cold(early.map(|early| &early.snapshot))?)
+    }
+
+    fn finds_hot(&self) -> Result<bool, Error> {
+        let table = self.layouts.current();
+        let (family, floor) = match table.kind {
+            TableKind::Stream => (Family::Stream, stream::floor_of(&table.options, self.now)),
+            TableKind::User | TableKind::Shared => (Family::Rows, SeqId::ZERO),
+        };
+        let mut found = false;
+        hot::visit_table(&self.snapshot, family, table.number, &mut |seq, bytes| {
+            found = match self.null_column {
+                _ if seq < floor => false,
+                Some(column) => {
+                    row_codec::decode_columns(&self.layouts, bytes, &[column])?[0].is_null()
+                }
+                None => true,
+            };
+            Ok(if found {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            })
+        })?;
+        Ok(found)
+    }
+
+    fn finds_cold(&self, searched: Option<&Snapshot>) -> Result<bool, Error> {
+        let mut census = Census::new(self.layouts.current().number, Having::Segments);
+        loop {
+            let page = census.next_page(&self.snapshot)?;
+            if page.is_empty() {
+                return Ok(false);
+            }
+            for found in page {
+                let slice = Slice::new(census.table(), &found.scope);
+                let known = searched
+                    .map(|searched| cold::segments(searched, &slice, SeqRange::ALL))
+                    .transpose()?;
+                for segment in cold::segments(&self.snapshot, &slice, SeqRange::ALL)? {
+                    let is_known = known
+                        .iter()
+                        .flatten()
+                        .any(|known| known.name == segment.name);
+                    if !is_known && self.finds_in(&slice, &segment)? {
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The file is read only if all rows in question might be dead.
+    fn finds_in(&self, slice: &Slice, segment: &Segment) -> Result<bool, Error> {
+        let in_question = self.null_column.map_or(segment.rows, |column| {
+            match file::position(&self.layouts, segment, column) {
+                Some(stored) => segment.columns[stored].nulls,
+                None if self.layouts.initial(column).is_null() => segment.rows,
+                None => 0,
+            }
+        });
+        if in_question == 0 {
+            return Ok(false);
+        }
+        let dead = cold::dead_rows(&self.snapshot, slice, segment)?;
+        let Some(column) = self.null_column.filter(|_| in_question <= dead) else {
+            return Ok(in_question > dead);
+        };
+        let reader = SliceReader::new(&self.snapshot, &self.layouts, slice.clone(), self.now);
+        let mut batches = reader.batches(
+            Wanted::of_columns(vec![column]),
+            segment.seqs,
+            Direction::Forward,
+        )?;
+        while let Some(columns) = wait(batches.next(BATCH_ROWS, usize::MAX))? {
+            if columns.arrays.iter().any(|array| array.null_count() > 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,92 @@
+//! A proxy on loopback that makes a bucket fail as buckets do.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+#[derive(Clone, Copy, Debug)]
+pub enum Fault {
+    None,
+    /// So many requests are answered with 500.
+    Errors(u32),
+    /// Requests arrive, and their answers do not.
+    Silence,
+    Slow,
+}
+
+#[derive(Clone)]
+pub struct Proxy {
+    pub address: SocketAddr,
+    fault: Arc<Mutex<Fault>>,
+}
+
+impl Proxy {
+    pub async fn start(bucket: SocketAddr) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxy = Self {
+            address: listener.local_addr().unwrap(),
+            fault: Arc::new(Mutex::new(Fault::None)),
+        };
+        let theirs = proxy.clone();
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(theirs.clone().relay(client, bucket));
+            }
+        });
+        proxy
+    }
+
+    pub fn set(&self, fault: Fault) {
+        *self.fault.lock() = fault;
+    }
+
+    fn takes_error(&self) -> bool {
+        let Fault::Errors(left @ 1..) = &mut *self.fault.lock() else {
+            return false;
+        };
+        *left -= 1;
+        true
+    }
+
+    async fn relay(self, mut client: TcpStream, bucket: SocketAddr) -> io::Result<()> {
+        let mut bucket = TcpStream::connect(bucket).await?;
+        let (mut request, mut answer) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+        loop {
+            tokio::select! {
+                read = client.read(&mut request) => match read? {
+                    0 => return Ok(()),
+                    _ if self.takes_error() => return refuse(client).await,
+                    bytes => bucket.write_all(&request[..bytes]).await?,
+                },
+                read = bucket.read(&mut answer) => match read? {
+                    0 => return Ok(()),
+                    bytes => self.pass_on(&answer[..bytes], &mut client).await?,
+                },
+            }
+        }
+    }
+
+    async fn pass_on(&self, answer: &[u8], client: &mut TcpStream) -> io::Result<()> {
+        let fault = *self.fault.lock();
+        match fault {
+            Fault::Silence => return Ok(()),
+            Fault::Slow => tokio::time::sleep(Duration::from_millis(100)).await,
+            Fault::None | Fault::Errors(_) => {}
+        }
+        client.write_all(answer).await
+    }
+}
+
+async fn refuse(mut client: TcpStream) -> io::Result<()> {
+    client
+        .write_all(
+            b"HTTP/1.1 500 Internal Server Error\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",
+        )
+        .await?;
+    client.read_to_end(&mut Vec::new()).await.map(drop)
+}

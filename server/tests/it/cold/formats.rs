@@ -1,0 +1,110 @@
+//! Whole data folders of each format version: `tests/fixtures/format-N.tar.gz`, filled by `content.sql` beside them.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use kalam_model::record;
+use kalam_store::{Family, Reader as _, Store, StoreOptions};
+use serde_json::json;
+
+use super::{FLUSH, run};
+use crate::harness::TestNode;
+use crate::package_folder;
+
+const EVERYTHING: &str = "SELECT * FROM t; SELECT * FROM rooms; SELECT * FROM odd ORDER BY id; EXECUTE AS USER 'ann' (SELECT * FROM t)";
+
+fn unpack(version: u32, data: &Path) {
+    fs::remove_dir_all(data.join("db")).unwrap();
+    let archive = package_folder().join(format!("tests/fixtures/format-{version}.tar.gz"));
+    assert!(
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(data)
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+/// The version that a folder states, and whether it has records that version 1 does not know.
+fn format_of(data: &Path) -> (u32, bool) {
+    let snapshot = Store::open(&data.join("db"), &StoreOptions::default())
+        .unwrap()
+        .snapshot();
+    let version = record::decode(&snapshot.get(Family::Meta, &[1]).unwrap().unwrap()).unwrap();
+    (
+        version,
+        snapshot
+            .first(Family::Meta, &[17]..&[255])
+            .unwrap()
+            .is_some(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_each_format_opens_whole_and_rises_with_the_first_flush_only() {
+    let fresh = TestNode::start().await;
+    fresh
+        .sql_ok("root", include_str!("../../fixtures/content.sql"))
+        .await;
+    let expected = fresh.sql_ok("root", EVERYTHING).await["results"].take();
+    fresh.stop().await;
+    for version in [1, 2] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(version, data))
+            .await;
+        assert_eq!(
+            node.sql_ok("root", EVERYTHING).await["results"],
+            expected,
+            "{version}"
+        );
+        run(
+            &node,
+            &[
+                "CREATE TABLE empty (id INT PRIMARY KEY)",
+                "ALTER TABLE empty ADD COLUMN n INT",
+                "STORAGE FLUSH TABLE empty",
+                "DROP TABLE empty",
+            ],
+        )
+        .await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data), (version, version > 1)))
+            .await;
+        run(&node, &[FLUSH]).await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data), (2, true)))
+            .await;
+        assert_eq!(
+            node.sql_ok("root", EVERYTHING).await["results"],
+            expected,
+            "{version}"
+        );
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_credentials_and_manifests_of_format_2_are_readable() {
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(2, data))
+        .await;
+    // It opens the credentials, and makes no request.
+    run(&node, &["ALTER STORAGE archive SET NAME 'Archive'"]).await;
+    let recover = |data: &Path| {
+        fs::remove_dir_all(data.join("db")).unwrap();
+        let mut config = kalam_server::config::Config::default();
+        data.clone_into(&mut config.data.dir);
+        kalam_server::recover(&config).unwrap();
+    };
+    let node = node.restart_after(recover).await;
+    assert_eq!(
+        run(&node, &["SELECT count(*)::INT, max(later) FROM t"]).await,
+        json!([[19, "added"]])
+    );
+    node.stop().await;
+}
