@@ -11,6 +11,7 @@ mod compare;
 mod contest;
 mod disk;
 mod epoll;
+mod everyday;
 mod floor;
 mod frame;
 mod html;
@@ -163,7 +164,7 @@ async fn act(action: Action) -> Result<ExitCode, Failure> {
             print(&text)?;
             return Ok(ExitCode::from(u8::from(worse > 0)));
         }
-        Action::StackScript => print(peer::SCRIPT)?,
+        Action::StackScript => print(&peer::script())?,
         Action::FloorServer { own_port } => floor::serve(own_port).await?,
         Action::FloorSockets {
             own_port,
@@ -270,6 +271,7 @@ async fn scenarios(plan: &Plan) -> Result<(), Failure> {
     starts::run(plan).await?;
     scenario::run(plan).await?;
     reads::run(plan).await?;
+    reads::everyday(plan).await?;
     writes::run(plan).await?;
     if plan.wants("W7") {
         streams::run(plan).await?;

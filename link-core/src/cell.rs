@@ -49,7 +49,16 @@ pub fn append_cell(value: &Value, out: &mut Vec<u8>) {
 
 /// Appends `text` as a JSON string.
 pub fn append_text(text: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, text).expect("writing a string to memory cannot fail");
+    // Most texts need no escape. Without an early end the compiler looks at many bytes at a time.
+    if text.bytes().fold(false, |found, byte| {
+        found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
+    }) {
+        serde_json::to_writer(out, text).expect("writing a string to memory cannot fail");
+    } else {
+        out.push(b'"');
+        out.extend_from_slice(text.as_bytes());
+        out.push(b'"');
+    }
 }
 
 fn append_list<T>(items: &[T], out: &mut Vec<u8>, mut append: impl FnMut(&T, &mut Vec<u8>)) {

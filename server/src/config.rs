@@ -254,6 +254,10 @@ settings! {
         unsent_answers_bytes: u64 = kalam_query::Limits::default().unsent_answers_bytes,
         /// Memory of parsed statements that are kept for their next use.
         statement_cache_bytes: u64 = kalam_query::Limits::default().statement_cache_bytes,
+        /// Memory of query plans that are kept for their next use.
+        plan_cache_bytes: u64 = kalam_query::Limits::default().plan_cache_bytes,
+        /// Rows that a plain query may read before it is left to the planner; 0 leaves all but reads by key to it.
+        direct_rows_max: usize = kalam_query::Limits::default().direct_rows_max,
         /// Statements a second of one user; 0 means no limit. Off while the server listens on a loopback address.
         statements_per_second: u32 = 10_000,
     }

@@ -311,6 +311,8 @@ fn limits(config: &Config) -> Limits {
         command_bytes_max: config.limits.command_bytes_max,
         sql_bytes_max: config.limits.sql_bytes_max,
         statement_cache_bytes: config.limits.statement_cache_bytes,
+        plan_cache_bytes: config.limits.plan_cache_bytes,
+        direct_rows_max: config.limits.direct_rows_max,
     }
 }
 

@@ -56,6 +56,16 @@ const fn with_goals(entry: Entry, goals: &'static [Goal]) -> Entry {
     Entry { goals, ..entry }
 }
 
+const AS_FAST_AS_POSTGRES: Goal = Goal::at_least("rate / postgres", 1.0);
+const FIVE_TIMES_THE_STACK: Goal = Goal::at_least("rate / stack", 5.0);
+
+const fn everyday(name: &'static str, work: &'static str) -> Entry {
+    with_goals(
+        entry(name, work, "≥ PostgreSQL, ≥ 5 × stack"),
+        &[AS_FAST_AS_POSTGRES, FIVE_TIMES_THE_STACK],
+    )
+}
+
 pub const ALL: &[Entry] = &[
     entry(
         "floor",
@@ -126,6 +136,17 @@ pub const ALL: &[Entry] = &[
     ),
     with_goals(
         entry(
+            "W8",
+            "W1 into a table with one index, in turns with one without",
+            "≤ 1.5 × its time and its CPU",
+        ),
+        &[
+            Goal::at_most("time ratio", 1.5),
+            Goal::at_most("CPU ratio", 1.5),
+        ],
+    ),
+    with_goals(
+        entry(
             "R1",
             "SELECT by key, 1 and 32 clients",
             "≥ 4.5 × stack, ≤ 0.2 × its CPU and its p50",
@@ -140,9 +161,10 @@ pub const ALL: &[Entry] = &[
         entry(
             "R2",
             "last 50 messages of one of 20,000 conversations, 32 clients",
-            "≥ 6 × stack, ≤ 0.12 × its CPU",
+            "≥ PostgreSQL, ≥ 6 × stack, ≤ 0.12 × its CPU",
         ),
         &[
+            AS_FAST_AS_POSTGRES,
             Goal::at_least("rate / stack", 6.0),
             Goal::at_most("CPU / stack", 0.12),
         ],
@@ -151,13 +173,24 @@ pub const ALL: &[Entry] = &[
         entry(
             "R4",
             "SELECT of 200 and of 10,000 rows, as JSON and as Arrow",
-            "≥ 1 million rows/s, as Arrow ≥ 1.5 million",
+            "≥ 1 million rows/s, as Arrow ≥ 1.5 million; ≥ PostgreSQL, ≥ 5 × stack",
         ),
         &[
             Goal::at_least("rows/s", 1e6),
             Goal::at_least("rows/s as Arrow", 1.5e6),
+            AS_FAST_AS_POSTGRES,
+            FIVE_TIMES_THE_STACK,
         ],
     ),
+    everyday(
+        "R5",
+        "open to-dos of one of 20,000 users through an index, 32 clients",
+    ),
+    everyday(
+        "R6",
+        "newest 50 messages of one of 20,000 rooms by time through an index, 32 clients",
+    ),
+    everyday("R7", "the same, joined with their authors"),
     entry("G1", "GROUP BY over 10,000 hot rows", "≤ 5 ms"),
     with_goals(
         entry(

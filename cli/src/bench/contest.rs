@@ -9,7 +9,7 @@ use crate::bench::process::ServerProcess;
 use crate::bench::report::Measurement;
 
 /// Turns of each, where there is somebody to take turns with.
-const TURNS: u32 = 3;
+pub const TURNS: u32 = 3;
 
 /// One kind of operation.
 pub struct Contest<'a> {

@@ -14,8 +14,9 @@ use std::time::Duration;
 use self::postgres::{Postgres, PostgresWorker};
 pub use self::redis::Redis;
 use self::stack::StackWorker;
-pub use self::stack::{SCRIPT, Stack, row as feed_row};
+pub use self::stack::{Stack, row as feed_row, script};
 use crate::bench::Failure;
+use crate::bench::everyday::Everyday;
 use crate::bench::load::Operator;
 use crate::bench::process::{STAT_TICKS, cpu_of, duration_of, stat_of, ticks_of};
 
@@ -54,6 +55,7 @@ pub enum Work {
     Get,
     /// The last rows of a conversation.
     Page,
+    Everyday(&'static Everyday),
     Update,
     /// By turns a new row comes and the oldest one goes.
     ComeAndGo,
@@ -145,7 +147,7 @@ impl Work {
         match self {
             Self::UpdateRange => RANGE,
             Self::Insert(_) | Self::Update | Self::ComeAndGo => 1,
-            Self::Get | Self::Page => 0,
+            Self::Get | Self::Page | Self::Everyday(_) => 0,
         }
     }
 }
@@ -230,6 +232,19 @@ impl Peer {
         match self {
             Self::Postgres(postgres) => postgres.page(conversation).await.map(Some),
             Self::Stack(stack) => stack.page(conversation).await.map(Some),
+            Self::Redis(_) => Ok(None),
+        }
+    }
+
+    /// Makes the tables of a query, and gives the ids that its first operation finds; none if the peer keeps no rows.
+    pub async fn set_up(
+        &self,
+        query: &'static Everyday,
+        rows: u64,
+    ) -> Result<Option<Vec<String>>, Failure> {
+        match self {
+            Self::Postgres(postgres) => postgres.set_up(query, rows).await.map(Some),
+            Self::Stack(stack) => stack.set_up(query, rows).await.map(Some),
             Self::Redis(_) => Ok(None),
         }
     }

@@ -1,17 +1,17 @@
-//! Reads over HTTP: R1 by key, R2 the end of a conversation, R4 many rows, G1 groups.
+//! Reads over HTTP: R1 by key, R2 the end of a conversation, R4 many rows, R5 to R7 through indexes, G1 groups.
 
 use std::sync::Arc;
 
 use serde_json::{Value as Json, json};
 
-use crate::bench::Failure;
 use crate::bench::client::{Client, body};
 use crate::bench::contest::Contest;
 use crate::bench::load::Answer;
-use crate::bench::peer::{PAGE, Work, conversations, spread};
+use crate::bench::peer::{PAGE, Peer, Work, conversations, spread};
 use crate::bench::plan::Plan;
 use crate::bench::process::ServerProcess;
 use crate::bench::tables::{PAGE_OF_CHAT, create_tables, load_rows, message, message_in};
+use crate::bench::{Failure, everyday};
 use crate::output::counted;
 
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
@@ -30,6 +30,39 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     }
     if plan.wants_any(&["R4", "G1"]) {
         scans(plan, &server, &mut root).await?;
+    }
+    Ok(())
+}
+
+/// R4 beside the peers, and R5 to R7, each with a server of its own.
+pub async fn everyday(plan: &Plan) -> Result<(), Failure> {
+    for query in everyday::ALL
+        .iter()
+        .filter(|query| plan.wants(query.scenario))
+    {
+        let (folder, rows) = (plan.data_folder()?, plan.rows);
+        let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+        let mut root = Client::sign_in(server.port).await?;
+        for sql in query.setup(rows) {
+            root.sql(&sql, json!([])).await?;
+        }
+        let params = move |n| json!(query.parameter(n, rows).as_slice());
+        let answer = root.sql(query.sql, params(0)).await?;
+        for peer in &plan.peers {
+            same_ids(&answer, peer, peer.set_up(query, rows).await?)?;
+        }
+        server.settle().await?;
+        let contest = Contest {
+            scenario: query.scenario,
+            name: &format!("{}, 32 clients", query.name),
+            clients: 32,
+            first: 0,
+            rows: query.rows,
+            work: Some(Work::Everyday(query)),
+            make: Arc::new(move |n| body(query.sql, params(n))),
+            answer: Answer::Rows(query.rows),
+        };
+        contest.run(plan, &server, &root).await?;
     }
     Ok(())
 }
@@ -99,16 +132,21 @@ async fn last_of_conversation(
 
 async fn same_page(plan: &Plan, root: &mut Client) -> Result<(), Failure> {
     let answer = root.sql(PAGE_OF_CHAT, json!(["0"])).await?;
-    let rows = answer["results"][0]["rows"].as_array();
-    let ours: Vec<&Json> = rows.into_iter().flatten().map(|row| &row[0]).collect();
     for peer in &plan.peers {
-        if let Some(theirs) = peer.page(0).await?
-            && json!(ours) != json!(theirs)
-        {
-            return Err(format!("{} has {theirs:?} where {ours:?} is", peer.name()).into());
-        }
+        same_ids(&answer, peer, peer.page(0).await?)?;
     }
     Ok(())
+}
+
+fn same_ids(answer: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(), Failure> {
+    let rows = answer["results"][0]["rows"].as_array();
+    let ours: Vec<&Json> = rows.into_iter().flatten().map(|row| &row[0]).collect();
+    match theirs {
+        Some(theirs) if json!(ours) != json!(theirs) => {
+            Err(format!("{} has {theirs:?} where {ours:?} is", peer.name()).into())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// R4: 200 and 10,000 rows; G1: GROUP BY over 10,000 hot rows.

@@ -1,16 +1,18 @@
-//! Inserts of one row over HTTP: W1, and durable W3 and W4. Before them what a bare endpoint does with the same bytes.
+//! Inserts of one row over HTTP: W1, W8 with an index, and durable W3 and W4. Before them what a bare endpoint does with the same bytes.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::json;
+use tempfile::TempDir;
 
 use crate::bench::Failure;
 use crate::bench::client::{Client, body};
-use crate::bench::contest::Contest;
+use crate::bench::contest::{Contest, TURNS};
 use crate::bench::floor;
-use crate::bench::load::{Answer, MakeBody, Statements, drive};
+use crate::bench::load::{Answer, MakeBody, Measured, Statements, drive};
 use crate::bench::peer::{Durability, Work};
 use crate::bench::plan::Plan;
 use crate::bench::process::{Process, ServerProcess, free_port};
@@ -31,6 +33,9 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     }
     if plan.wants("W1") {
         relaxed(plan).await?;
+    }
+    if plan.wants("W8") {
+        indexed(plan).await?;
     }
     if plan.wants_any(&["W3", "W4"]) {
         synced(plan).await?;
@@ -81,6 +86,80 @@ async fn relaxed(plan: &Plan) -> Result<(), Failure> {
         answer: Answer::Rows(1),
     };
     contest.run(plan, &server, &root).await
+}
+
+/// W8: two servers in turns. What a turn leaves to compact counts as its processor time.
+async fn indexed(plan: &Plan) -> Result<(), Failure> {
+    let mut sides = Vec::new();
+    for index in [
+        None,
+        Some("CREATE INDEX ON bench.messages (conversation_id, created_at)"),
+    ] {
+        let folder = plan.data_folder()?;
+        let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+        let mut root = Client::sign_in(server.port).await?;
+        create_tables(&mut root).await?;
+        if let Some(index) = index {
+            root.sql(index, json!([])).await?;
+        }
+        sides.push(Side {
+            cpu_before: server.cpu()?,
+            server,
+            root,
+            measured: Measured::new()?,
+            _folder: folder,
+        });
+    }
+    let make: MakeBody = Arc::new(insert);
+    for _ in 0..TURNS {
+        for Side {
+            server,
+            root,
+            measured,
+            ..
+        } in &mut sides
+        {
+            let clients =
+                Statements::connect(server.port, root, 32, &make, Answer::Rows(1)).await?;
+            measured.add(&drive(plan, clients, measured.operations(), &|| server.cpu()).await?)?;
+            server.settle().await?;
+        }
+    }
+    let (without, with) = (&sides[0], &sides[1]);
+    plan.record(
+        with.measured
+            .measurement("W8", "INSERT with an index, 32 clients")
+            .figure(
+                "time ratio",
+                without.measured.per_second() / with.measured.per_second(),
+            )
+            .figure("CPU ratio", with.cpu_each()? / without.cpu_each()?),
+    );
+    plan.record(
+        without
+            .measured
+            .measurement("W8", "the same without")
+            .beside(),
+    );
+    Ok(())
+}
+
+/// One of the servers of W8.
+struct Side {
+    server: ServerProcess,
+    root: Client,
+    cpu_before: Duration,
+    measured: Measured,
+    _folder: TempDir,
+}
+
+impl Side {
+    fn cpu_each(&self) -> Result<f64, Failure> {
+        Ok(
+            (self.server.cpu()? - self.cpu_before).as_secs_f64()
+                / self.measured.operations() as f64,
+        )
+    }
 }
 
 /// W3 and W4: durable inserts.

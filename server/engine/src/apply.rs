@@ -5,6 +5,7 @@
 //! What is in memory changes last, after everything that can fail.
 
 mod ddl;
+mod index;
 mod meta;
 mod reconcile;
 mod segment;
@@ -15,9 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, Begun, Command, FileWork, GroupId, Rejection, Scope, SeqId, TableDef, TableKind,
-    TableNumber, UserId,
+    Applied, Begun, Command, FileWork, GroupId, IndexDef, Rejection, Scope, SeqId, TableDef,
+    TableKind, TableNumber, UserId,
 };
+use kalam_store::index::Entries;
 use kalam_store::meta::{self as store_meta, TableFloors};
 use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
 
@@ -53,6 +55,8 @@ pub struct Applier {
     catalog_changed: bool,
     /// The data group's copies of the schemas.
     schemas: BTreeMap<TableNumber, Arc<Layouts>>,
+    /// Its copies of the indexes, oldest first.
+    indexes: BTreeMap<TableNumber, Vec<IndexDef>>,
     /// The segments that are being made: those of one round.
     begun: BTreeMap<Slice, Begun>,
     /// Of the data group (I1).
@@ -73,6 +77,10 @@ impl Applier {
         for def in store_meta::SCHEMAS.under(&snapshot, &GroupId::LOCAL)? {
             versions.entry(def.number).or_default().push(def);
         }
+        let mut indexes = BTreeMap::<TableNumber, Vec<IndexDef>>::new();
+        for index in store_meta::INDEX_COPIES.under(&snapshot, &GroupId::LOCAL)? {
+            indexes.entry(index.table).or_default().push(index);
+        }
         let last_seq = store_meta::LAST_SEQ
             .get(&snapshot, &GroupId::LOCAL)?
             .unwrap_or_default();
@@ -83,6 +91,7 @@ impl Applier {
                 .into_iter()
                 .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
                 .collect(),
+            indexes,
             begun: store_meta::BEGUN
                 .all(&snapshot)?
                 .into_iter()
@@ -143,6 +152,17 @@ impl Applier {
             Command::ForgetSegments { table, scopes } => {
                 self.forget_segments(batch, table, &scopes)
             }
+            Command::PutIndexes { table, indexes } => self.put_indexes(batch, table, indexes),
+            Command::SettleEntries {
+                table,
+                index,
+                slices,
+            } => self.settle_entries(batch, table, index, slices),
+            Command::EndSweep {
+                table,
+                scope,
+                until,
+            } => index::end_sweep(batch, &Slice::new(table, &scope), until),
             Command::Meta(command) => self.apply_meta(batch, command),
         };
         match result {
@@ -204,11 +224,13 @@ impl Applier {
             return Ok(Applied::Done);
         }
         hot::drop_table(batch, table)?;
+        self.store_indexes(batch, table, &[])?;
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
         self.ask_for(batch, FileWork::DroppedTable(table));
         self.abandon_segments(batch, |slice| slice.table() == table)?;
         self.schemas.remove(&table);
+        self.indexes.remove(&table);
         self.durable = true;
         Ok(Applied::Done)
     }
@@ -219,6 +241,9 @@ impl Applier {
             let slice = Slice::new(table, &scope);
             hot::drop_slice(batch, &slice)?;
             stream::drop_slice(batch, &slice)?;
+            for index in self.indexes_of(table) {
+                Entries::new(&slice, index.number).clear(batch)?;
+            }
             self.forget_slice(batch, table, &scope)?;
         }
         self.ask_for(batch, FileWork::PurgedUser(user));

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_model::{Namespace, NamespaceDef, TableDef, TableId, TableNumber, ViewDef};
+use kalam_model::{IndexDef, Namespace, NamespaceDef, TableDef, TableId, TableNumber, ViewDef};
 use kalam_store::{Layouts, Reader, meta};
 use tokio::sync::RwLock;
 
 use crate::error::Error;
 
 /// A table with all that is needed to read and write its rows.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Table {
     /// The current version.
     pub def: Arc<TableDef>,
@@ -19,6 +19,8 @@ pub struct Table {
     pub layouts: Arc<Layouts>,
     /// Every version, oldest first; the last is `def`.
     pub history: Vec<Arc<TableDef>>,
+    /// Oldest first, also those that are being built.
+    pub indexes: Vec<Arc<IndexDef>>,
     /// Held shared by writes, exclusively by ALTER while it checks rows. All versions of a table share it.
     pub(crate) gate: Arc<RwLock<()>>,
 }
@@ -37,6 +39,7 @@ impl Table {
             def,
             layouts,
             history,
+            indexes: Vec::new(),
             gate,
         }
     }
@@ -54,6 +57,7 @@ impl Table {
             layouts: Arc::new(self.layouts.with(TableDef::clone(&def))),
             def,
             history,
+            indexes: self.indexes.clone(),
             gate: Arc::clone(&self.gate),
         }
     }
@@ -127,6 +131,28 @@ impl Catalog {
         in_namespace(&self.views, namespace)
     }
 
+    /// Whether the table is there, unchanged.
+    #[must_use]
+    pub fn is_current(&self, table: &Arc<Table>) -> bool {
+        self.table_by_number(table.def.number)
+            .is_some_and(|known| Arc::ptr_eq(known, table))
+    }
+
+    /// An index with its table.
+    #[must_use]
+    pub fn index<'a>(
+        &'a self,
+        namespace: &'a Namespace,
+        name: &str,
+    ) -> Option<(&'a Arc<Table>, &'a Arc<IndexDef>)> {
+        self.tables_in(namespace).find_map(|table| {
+            Some((
+                table,
+                table.indexes.iter().find(|index| index.name == name)?,
+            ))
+        })
+    }
+
     /// Whether a table or view has that name.
     #[must_use]
     pub fn is_taken(&self, id: &TableId) -> bool {
@@ -166,6 +192,15 @@ impl Catalog {
         for (_, history) in versions {
             catalog.put_table(Table::new(history, Arc::default()));
         }
+        for indexes in meta::INDEXES
+            .all(reader)?
+            .chunk_by(|a, b| a.table == b.table)
+        {
+            catalog.put_indexes(
+                indexes[0].table,
+                indexes.iter().cloned().map(Arc::new).collect(),
+            );
+        }
         for view in meta::VIEWS.all(reader)? {
             catalog.put_view(view);
         }
@@ -192,6 +227,15 @@ impl Catalog {
             None => Table::of(def),
         };
         self.put_table(table);
+    }
+
+    pub(crate) fn put_indexes(&mut self, table: TableNumber, indexes: Vec<Arc<IndexDef>>) {
+        if let Some(table) = self.numbers.get(&table) {
+            self.put_table(Table {
+                indexes,
+                ..Table::clone(table)
+            });
+        }
     }
 
     fn put_table(&mut self, table: Table) {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, AuditRecord, Command, GroupId, MetaCommand, Namespace, Rejection, StorageDef,
-    TableDef, TableId, Timestamp, ViewDef,
+    Applied, AuditRecord, Command, GroupId, IndexDef, MetaCommand, Namespace, Rejection,
+    StorageDef, TableDef, TableId, Timestamp, ViewDef,
 };
 
 use crate::Engine;
 use crate::catalog::Table;
 use crate::error::Error;
+use crate::job::Job;
 
 impl Engine {
     pub async fn create_namespace(&self, name: &Namespace, at: Timestamp) -> Result<(), Error> {
@@ -106,6 +107,43 @@ impl Engine {
         {
             Applied::Rejected(Rejection::Missing { .. }) => Err(Error::TableNotFound(id)),
             other => done(other),
+        }
+    }
+
+    /// Gives the index its number, whatever `index.number` says. The job builds it while writes go on.
+    pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<Job, Error> {
+        match self.meta(MetaCommand::CreateIndex { index }).await? {
+            Applied::Indexes { indexes, .. } if !indexes.is_empty() => {
+                self.index_job(table, &indexes[indexes.len() - 1])
+            }
+            Applied::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+                kind: "index",
+                name,
+            }),
+            Applied::Rejected(Rejection::NoSuchTable { .. }) => {
+                Err(Error::TableNotFound(table.def.id.clone()))
+            }
+            Applied::Rejected(Rejection::SchemaChanged { .. }) => Err(Error::Conflict),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// The job of an index that is being built.
+    pub fn index_job(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
+        self.indexer.job_of(table, index)
+    }
+
+    pub async fn drop_index(&self, index: &IndexDef) -> Result<(), Error> {
+        match self
+            .meta(MetaCommand::DropIndex {
+                table: index.table,
+                index: index.number,
+            })
+            .await?
+        {
+            Applied::Indexes { .. } => Ok(()),
+            Applied::Rejected(Rejection::Stale) => Err(Error::IndexNotFound(index.name.clone())),
+            other => Err(unexpected(other)),
         }
     }
 

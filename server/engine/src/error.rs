@@ -37,6 +37,15 @@ pub enum Error {
     TableNotFound(TableId),
     #[error("view not found: `{0}`")]
     ViewNotFound(TableId),
+    #[error("index not found: `{0}`")]
+    IndexNotFound(String),
+    #[error("index '{index}' cannot be unique: several rows have the same values")]
+    NotUnique { index: String },
+    #[error(
+        "a row has more than {} bytes in the columns of index '{index}'",
+        kalam_store::index::VALUES_BYTES_MAX
+    )]
+    ValuesTooLong { index: String },
     #[error("namespace '{0}' is not empty")]
     NamespaceNotEmpty(Namespace),
     #[error("namespace '{0}' cannot be dropped")]
@@ -124,7 +133,9 @@ impl Error {
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,
             Self::NamespaceNotFound(_) => ErrorCode::NamespaceNotFound,
             Self::TableNotFound(_) => ErrorCode::TableNotFound,
-            Self::SegmentNotFound(_)
+            Self::NotUnique { .. } | Self::ValuesTooLong { .. } => ErrorCode::ConstraintViolation,
+            Self::IndexNotFound(_)
+            | Self::SegmentNotFound(_)
             | Self::JobNotFound(_)
             | Self::ViewNotFound(_)
             | Self::UserNotFound(_) => ErrorCode::NotFound,

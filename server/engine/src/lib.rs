@@ -37,7 +37,7 @@ pub use seen::SEEN_STEP_MS;
 pub use users::{Credential, NewUser, UserChange, Users};
 
 use drawn::Drawn;
-use job::Retention;
+use job::{Indexer, Retention};
 use live::Live;
 use lock::KeyLocks;
 use propose::LocalOptions;
@@ -82,6 +82,7 @@ pub struct Engine {
     live: Arc<Live>,
     retention: Retention,
     cold: ColdTier,
+    indexer: Indexer,
     users: Users,
     snowflakes: Snowflakes,
     drawn: Drawn,
@@ -122,6 +123,12 @@ impl Engine {
             Arc::clone(&published),
             &options,
         )?;
+        let indexer = Indexer::start(
+            store.clone(),
+            Arc::clone(&proposer),
+            Arc::clone(&published),
+            Arc::clone(cold.jobs()),
+        )?;
         let users = Users::new(store.clone(), Arc::clone(&proposer), Arc::clone(&published))?;
         Ok(Arc::new(Self {
             store,
@@ -130,6 +137,7 @@ impl Engine {
             live,
             retention,
             cold,
+            indexer,
             users,
             snowflakes: Snowflakes::new(options.node, drawn_until),
             drawn,
@@ -252,7 +260,7 @@ impl Engine {
     /// Ends the jobs, answers every command that waits, syncs and joins the threads. Blocks; later writes get
     /// `ShuttingDown`. Idempotent.
     pub fn close(&self) {
-        self.cold.close();
+        self.indexer.close(|| self.cold.close());
         self.retention.close();
         self.proposer.close();
         self.live.close();

@@ -1,7 +1,8 @@
 //! What readers see without asking the database: the catalog, the accounts in use, and when those were used last.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use kalam_model::{Change, SeqId, TableNumber, UserId, UserRecord};
@@ -32,6 +33,8 @@ pub struct Effects {
     /// Hot rows that slices of tables with a flush policy have gained, or more.
     pub(crate) grown: Vec<(SliceName, u64)>,
     pub(crate) has_file_work: bool,
+    /// An index is to be built or swept.
+    pub(crate) has_index_work: bool,
 }
 
 impl Effects {
@@ -51,6 +54,8 @@ pub(crate) struct Published {
     pub(crate) users: UserCache,
     pub(crate) seen: Seen,
     pub(crate) cold: ColdNews,
+    /// Wakes the thread that builds and sweeps indexes.
+    pub(crate) indexer: OnceLock<SyncSender<()>>,
     /// The newest row of each STREAM table that got rows since the start. Lets the retention job leave idle tables alone.
     streams: Mutex<BTreeMap<TableNumber, SeqId>>,
     /// What earlier runs left in a STREAM table is not newer.
@@ -64,6 +69,7 @@ impl Published {
             users: UserCache::new(),
             seen: Seen::default(),
             cold: ColdNews::default(),
+            indexer: OnceLock::new(),
             streams: Mutex::default(),
             started_at,
         }
@@ -71,6 +77,13 @@ impl Published {
 
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.catalog.load_full()
+    }
+
+    /// If its queue is full, the thread is going to look anyway.
+    pub(crate) fn wake_indexer(&self) {
+        if let Some(indexer) = self.indexer.get() {
+            let _ = indexer.try_send(());
+        }
     }
 
     /// The table has no row after this.
@@ -94,6 +107,9 @@ impl Published {
         }
         if concerns_cold_tier {
             self.cold.tell(effects.grown, effects.has_file_work);
+        }
+        if effects.has_index_work {
+            self.wake_indexer();
         }
         for user in &effects.users {
             self.users.forget(user);

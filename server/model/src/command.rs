@@ -6,6 +6,7 @@ use kalam_link_core::{SeqId, UserId};
 use serde::{Deserialize, Serialize};
 
 use crate::group::Slot;
+use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::name::{Namespace, TableId};
 use crate::record::{self, RecordError};
 use crate::row::{Row, RowKey};
@@ -55,6 +56,23 @@ pub enum Command {
     ForgetSegments {
         table: TableNumber,
         scopes: Vec<Scope>,
+    },
+    /// To a data group: the indexes that writes to the table keep. The entries of all others go. Idempotent.
+    PutIndexes {
+        table: TableNumber,
+        indexes: Vec<IndexDef>,
+    },
+    /// To a data group: add those of the entries whose versions live, and remove the others. Idempotent.
+    SettleEntries {
+        table: TableNumber,
+        index: IndexNumber,
+        slices: Vec<(Scope, Vec<IndexEntry>)>,
+    },
+    /// To a data group: the indexes of the slice have no entry that writes up to `until` left behind.
+    EndSweep {
+        table: TableNumber,
+        scope: Scope,
+        until: SeqId,
     },
     /// To the meta group.
     Meta(MetaCommand),
@@ -227,6 +245,19 @@ pub enum MetaCommand {
         id: TableId,
         number: TableNumber,
     },
+    /// `index.number` is given out by apply; what is sent is ignored.
+    CreateIndex {
+        index: IndexDef,
+    },
+    /// Every row has its entry: queries may read the index.
+    FinishIndex {
+        table: TableNumber,
+        index: IndexNumber,
+    },
+    DropIndex {
+        table: TableNumber,
+        index: IndexNumber,
+    },
     PutView {
         view: ViewDef,
         replace: bool,
@@ -304,6 +335,11 @@ pub enum Applied {
     },
     /// A table as it stands now: the answer of CREATE and ALTER.
     Table(TableDef),
+    /// The indexes that a table has after a change of them, oldest first.
+    Indexes {
+        table: TableNumber,
+        indexes: Vec<IndexDef>,
+    },
     /// The answer of `BeginSegment`.
     Begun(Begun),
     Done,
@@ -329,6 +365,10 @@ pub enum Rejection {
     DuplicateKey { table: TableNumber, mutation: u64 },
     /// The key of a row is too long. `mutation` counts as above.
     KeyTooLong { table: TableNumber, mutation: u64 },
+    /// Two live rows would have the same values in a unique index. `mutation` counts as above.
+    DuplicateValues { index: String, mutation: u64 },
+    /// The indexed values of a row are too long. `mutation` counts as above.
+    ValuesTooLong { index: String, mutation: u64 },
     /// A replaced version is no longer live (I10), or a segment does not fit among the others. Read again and retry.
     Stale,
     /// The table has another schema version. Read the catalog again and retry.

@@ -4,8 +4,10 @@ pub mod caller;
 pub mod change;
 pub mod command;
 pub mod group;
+pub mod index;
 pub mod name;
 pub mod record;
+pub mod restriction;
 pub mod row;
 pub mod scope;
 pub mod segment;
@@ -22,9 +24,11 @@ pub use command::{
     WriteOutcome,
 };
 pub use group::{GroupId, SLOTS, Slot, slot_of};
+pub use index::{IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues};
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
 pub use name::{NameError, Namespace, TableId, check_identifier};
 pub use record::RecordError;
+pub use restriction::{Allowed, OrderColumn, Restriction};
 pub use row::{Row, RowKey};
 pub use scope::Scope;
 pub use segment::{Begun, ColumnSummary, FileWork, Place, Segment, SliceFolder};

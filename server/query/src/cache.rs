@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
-use kalam_engine::Table;
+use kalam_engine::{Catalog, Table};
 use kalam_model::{Namespace, TableId};
 use kalam_sql::statement::{Statement, TableRef};
 use kalam_sql::{Parsed, ast};
@@ -16,15 +16,16 @@ use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 use serde_json::Value as Json;
 
+use crate::direct::{self, DirectPlan};
 use crate::dml::plan::Plan;
 use crate::error::Error;
-use crate::{point, resolve};
+use crate::resolve;
 
 /// A syntax tree takes about this many bytes for each byte of its text.
 const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
 
 /// Longer texts hold literals and do not come twice.
-const TEXT_BYTES_MAX: usize = 32 << 10;
+pub(crate) const TEXT_BYTES_MAX: usize = 32 << 10;
 
 /// The statements of one text in one namespace.
 pub(crate) struct Script {
@@ -38,8 +39,10 @@ pub(crate) struct Prepared {
     table: OnceLock<Option<TableId>>,
     /// Made for one version of the table; another version compiles it again.
     plan: RwLock<Option<Arc<Plan>>>,
-    /// The table of a SELECT that may be one by key.
-    point: OnceLock<Option<TableRef>>,
+    /// The tables of a plain query; none of any other.
+    plain_tables: OnceLock<Vec<TableId>>,
+    /// Made for one version of each of them.
+    direct: RwLock<Option<Arc<DirectPlan>>>,
 }
 
 impl Prepared {
@@ -48,7 +51,8 @@ impl Prepared {
             parsed,
             table: OnceLock::new(),
             plan: RwLock::new(None),
-            point: OnceLock::new(),
+            plain_tables: OnceLock::new(),
+            direct: RwLock::new(None),
         }
     }
 
@@ -59,9 +63,31 @@ impl Prepared {
             .as_ref()
     }
 
-    /// The table of a query that may be one by key.
-    pub fn point_table(&self, query: &ast::Query) -> Option<&TableRef> {
-        self.point.get_or_init(|| point::table_of(query)).as_ref()
+    /// The tables of a query that may need no planner; none of any other.
+    pub fn plain_tables(&self, namespace: &Namespace, query: &ast::Query) -> &[TableId] {
+        self.plain_tables
+            .get_or_init(|| direct::tables_of(namespace, query))
+    }
+
+    /// The compiled form of a plain query for the tables of the catalog.
+    pub fn direct(
+        &self,
+        catalog: &Catalog,
+        namespace: &Namespace,
+        query: &ast::Query,
+    ) -> Option<Arc<DirectPlan>> {
+        if let Some(plan) = &*self.direct.read()
+            && plan.is_current(catalog)
+        {
+            return Some(Arc::clone(plan));
+        }
+        let plan = Arc::new(DirectPlan::compile(
+            catalog,
+            self.plain_tables(namespace, query),
+            query,
+        )?);
+        *self.direct.write() = Some(Arc::clone(&plan));
+        Some(plan)
     }
 
     /// Every parameter is given and none is left over.

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use kalam_engine::{Catalog, Engine};
+use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus};
 use kalam_link_core::http::SqlRequest;
-use kalam_model::{AuditRecord, Caller, Namespace, Timestamp};
+use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_sql::{Effort, EvalContext, RoundedParams};
 use serde_json::Value as Json;
 
@@ -88,7 +88,7 @@ impl<'a> Call<'a> {
             params: self.params.to_vec(),
             rounded: self.meta.rounded.cloned(),
             now: self.now,
-            moment: self.moment.clone(),
+            moment: self.moment(),
             deadline: self.deadline,
         }
     }
@@ -170,6 +170,37 @@ impl<'a> Call<'a> {
             .within(tokio::task::spawn_blocking(work))
             .await?
             .map_err(Error::foreign)??)
+    }
+
+    /// Succeeds only if the job is completed. One that takes too long, or waits for its storage, goes on without the statement.
+    pub async fn completion(&self, job: &Job) -> Result<JobInfo, Error> {
+        let info = self
+            .within(job.settled())
+            .await
+            .unwrap_or_else(|_| job.info());
+        let (code, state) = match (info.status, &info.error) {
+            (JobStatus::Completed, _) => return Ok(info),
+            (JobStatus::Cancelled, _) => (ErrorCode::SqlExecutionError, "was cancelled".to_owned()),
+            // What a storage has answered is for administrators.
+            (_, Some((code, _)))
+                if !self.caller.role.is_admin() && *code != ErrorCode::ConstraintViolation =>
+            {
+                (*code, "failed".to_owned())
+            }
+            (JobStatus::Failed, Some((code, cause))) => (*code, format!("failed: {cause}")),
+            (JobStatus::Retrying, Some((code, cause))) => {
+                (*code, format!("waits and tries again: {cause}"))
+            }
+            _ => (
+                ErrorCode::StatementTimeout,
+                format!("goes on, but {}", self.timeout()),
+            ),
+        };
+        Err(Error::Job {
+            id: info.id,
+            code,
+            state,
+        })
     }
 
     /// The id under which a statement of the request is repeatable, if the request has one.

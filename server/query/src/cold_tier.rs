@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use kalam_engine::{JobInfo, JobStatus, Order, Table};
-use kalam_link_core::{DataType, ErrorCode, Value};
+use kalam_engine::{JobInfo, Order, Table};
+use kalam_link_core::{DataType, Value};
 use kalam_model::TableKind;
 use kalam_sql::storage::{StorageStatement, Tables};
 use serde_json::json;
@@ -109,7 +109,6 @@ async fn rewrite(call: &Call<'_>, order: Order, meant: &Tables) -> Result<Answer
     Ok(result::rows(&call.caller.user, fields, &[row]))
 }
 
-/// Succeeds only if the job is completed. One that takes too long, or waits for its storage, goes on without the statement.
 async fn run_job(call: &Call<'_>, order: Order, meant: &Tables) -> Result<JobInfo, Error> {
     let tables = tables_of(call, meant)?;
     let parameters = match (&order, meant) {
@@ -123,27 +122,7 @@ async fn run_job(call: &Call<'_>, order: Order, meant: &Tables) -> Result<JobInf
         tables.iter().map(|table| table.def.number).collect(),
         parameters,
     )?;
-    let info = call
-        .within(job.settled())
-        .await
-        .unwrap_or_else(|_| job.info());
-    let (code, state) = match (info.status, &info.error) {
-        (JobStatus::Completed, _) => return Ok(info),
-        (JobStatus::Cancelled, _) => (ErrorCode::SqlExecutionError, "was cancelled".to_owned()),
-        (JobStatus::Failed, Some((code, cause))) => (*code, format!("failed: {cause}")),
-        (JobStatus::Retrying, Some((code, cause))) => {
-            (*code, format!("waits and tries again: {cause}"))
-        }
-        _ => (
-            ErrorCode::StatementTimeout,
-            format!("goes on, but {}", call.timeout()),
-        ),
-    };
-    Err(Error::Job {
-        id: info.id,
-        code,
-        state,
-    })
+    call.completion(&job).await
 }
 
 /// The first row of STORAGE CHECK.

@@ -17,14 +17,15 @@ use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::prelude::SessionConfig;
 use kalam_engine::{Catalog, Engine};
-use kalam_model::{Namespace, Timestamp};
+use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::RoundedParams;
 use kalam_store::Snapshot;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::error::Error;
 use crate::limits::Limits;
-use crate::scan::BATCH_ROWS;
+use crate::scan::{BATCH_ROWS, IndexJoins};
+use crate::table::Reading;
 use crate::{functions, memory, planning};
 
 /// The database at one moment. Cheap to clone.
@@ -56,8 +57,8 @@ pub(crate) struct StatementContext {
     pub rounded: Option<RoundedParams>,
     /// What NOW() gives.
     pub now: Timestamp,
-    /// What the statement reads; `None` if nothing else has to read the same.
-    pub moment: Option<Moment>,
+    /// What the statement reads.
+    pub moment: Moment,
     /// When the statement fails with STATEMENT_TIMEOUT.
     pub deadline: Instant,
 }
@@ -119,8 +120,14 @@ impl QueryEngine {
     }
 
     /// The session of one statement.
-    pub fn session(&self, context: &StatementContext) -> SessionState {
+    pub fn session(&self, caller: &Caller, context: &StatementContext) -> SessionState {
         let mut state = self.state.clone();
+        let reading = Reading {
+            caller: caller.clone(),
+            snapshot: context.moment.snapshot.clone(),
+            now: context.now,
+        };
+        state.config_mut().set_extension(Arc::new(reading));
         let now = chrono::DateTime::from_timestamp_micros(context.now.0).unwrap_or_default();
         let config = Arc::clone(state.config_options());
         let props = state.execution_props_mut();
@@ -174,7 +181,13 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
         .with_analyzer_rule(Arc::new(planning::Membership))
         .with_analyzer_rule(Arc::new(planning::CheckedArithmetic))
         .with_optimizer_rules(planning::optimizer_rules())
-        .with_physical_optimizer_rules(planning::physical_optimizer_rules())
+        .with_physical_optimizer_rules(
+            [
+                vec![Arc::new(IndexJoins) as _],
+                planning::physical_optimizer_rules(),
+            ]
+            .concat(),
+        )
         .with_physical_optimizer_rule(Arc::new(planning::ParallelScans))
         .with_physical_optimizer_rule(Arc::new(planning::Yielding))
         .with_physical_optimizer_rule(Arc::new(planning::BoundedBatches))

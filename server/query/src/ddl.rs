@@ -1,9 +1,10 @@
-//! Statements that change or show what exists: namespaces, tables, views, storages.
+//! Statements that change or show what exists: namespaces, tables, indexes, views, storages.
 //!
 //! Rights come first, before anything is looked up, so that a refusal says nothing about what exists.
 
 pub(crate) mod alter;
 mod column;
+pub(crate) mod indexes;
 pub(crate) mod namespaces;
 pub(crate) mod show;
 pub(crate) mod storages;

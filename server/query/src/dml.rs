@@ -4,6 +4,7 @@
 //! their versions are still those that were read, and has the engine order the command. What another writer changed
 //! meanwhile costs another try, which then runs under the locks, so that honest writers of a hot key meet no conflict.
 
+mod arbiters;
 pub(crate) mod change;
 pub(crate) mod insert;
 pub(crate) mod plan;
@@ -204,12 +205,9 @@ pub(crate) async fn run(
             }
         }
         let conditional = !guards.is_empty();
+        let arbiters = std::mem::take(&mut work.arbiters);
         let sealed = work.seal();
-        let answers = drafts
-            .into_iter()
-            .zip(steps)
-            .map(|(draft, step)| draft.into_answer(&step.call.caller.user, &sealed))
-            .collect::<Result<Vec<_>, _>>()?;
+        let answers = answers_of(drafts, steps, &sealed)?;
         if sealed.writes.is_empty() && key.is_none() {
             return Ok(finish(answers, SeqId::ZERO));
         }
@@ -219,10 +217,11 @@ pub(crate) async fn run(
                 return Ok(finish(WriteAnswer::decode_all(&answer)?, outcome.first_seq));
             }
             Applied::Rejected(Rejection::Stale) => carried = Carried::All,
+            // Another writer was faster than ON CONFLICT; the next try finds its row.
+            Applied::Rejected(Rejection::DuplicateValues { index, .. })
+                if arbiters.contains(&index) && attempt + 1 < TRIES_MAX => {}
             Applied::Rejected(rejection) => again(rejection, call, key, conditional)?,
-            Applied::Table(_) | Applied::Begun(_) | Applied::Done | Applied::Unfinished => {
-                return Err(Error::internal("a write was answered as DDL"));
-            }
+            _ => return Err(Error::internal("a write was answered as DDL")),
         }
     }
     Err(Error::Conflict)
@@ -236,12 +235,20 @@ pub(crate) async fn rehearse(steps: &[Step<'_>]) -> Result<Vec<Answer>, Error> {
     let mut work = begin(&first.call, steps, Extent::Transaction);
     let drafts = evaluate(steps, &mut work).await?;
     let sealed = work.seal().discarded();
-    let answers = drafts
+    let answers = answers_of(drafts, steps, &sealed)?;
+    Ok(finish(answers, SeqId::ZERO))
+}
+
+fn answers_of(
+    drafts: Vec<Draft>,
+    steps: &[Step<'_>],
+    sealed: &Sealed,
+) -> Result<Vec<WriteAnswer>, Error> {
+    drafts
         .into_iter()
         .zip(steps)
-        .map(|(draft, step)| draft.into_answer(&step.call.caller.user, &sealed))
-        .collect::<Result<Vec<_>, _>>()?;
-    Ok(finish(answers, SeqId::ZERO))
+        .map(|(draft, step)| draft.into_answer(&step.call.caller.user, sealed))
+        .collect()
 }
 
 fn finish(answers: Vec<WriteAnswer>, first_seq: SeqId) -> Vec<Answer> {
@@ -302,6 +309,14 @@ fn again(
             })
         }
         Rejection::KeyTooLong { mutation, .. } => Err(Error::KeyTooLong { row: mutation + 1 }),
+        Rejection::DuplicateValues { index, mutation } => Err(Error::Unique {
+            index,
+            row: mutation + 1,
+        }),
+        Rejection::ValuesTooLong { index, mutation } => Err(Error::IndexedTooLong {
+            index,
+            row: mutation + 1,
+        }),
         Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
         other => {
             Err(kalam_engine::Error::UnexpectedAnswer(Box::new(Applied::Rejected(other))).into())

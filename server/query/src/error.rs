@@ -45,6 +45,11 @@ pub enum Error {
     UserNotFound { name: String },
     #[error("view not found: `{name}`")]
     ViewNotFound { name: String },
+    #[error("index not found: `{name}`")]
+    IndexNotFound {
+        name: String,
+        suggestion: Option<String>,
+    },
     #[error("live query not found: `{id}`")]
     LiveQueryNotFound { id: String },
     #[error("column not found: `{column}` in `{table}`")]
@@ -67,6 +72,8 @@ pub enum Error {
         actual: &'static str,
         expected: &'static str,
     },
+    #[error("column '{column}' cannot be dropped: index '{index}' has it")]
+    IndexedColumn { column: String, index: String },
     #[error("`{name}` is a view")]
     IsView { name: String },
 
@@ -84,6 +91,15 @@ pub enum Error {
         kalam_store::key::KEY_BYTES_MAX
     )]
     KeyTooLong { row: u64 },
+    #[error(
+        "Unique violation: a row with the same values already exists in index '{index}' (row {row})"
+    )]
+    Unique { index: String, row: u64 },
+    #[error(
+        "the columns of index '{index}' have more than {} bytes (row {row})",
+        kalam_store::index::VALUES_BYTES_MAX
+    )]
+    IndexedTooLong { index: String, row: u64 },
     #[error("Column '{column}' cannot be null")]
     NullColumn { column: String },
     /// The source names the column; `row` counts from 1 through the rows of the statement.
@@ -102,7 +118,9 @@ pub enum Error {
     ColumnTwice { column: String },
     #[error("column '{column}' of the primary key cannot be changed")]
     KeyColumn { column: String },
-    #[error("ON CONFLICT target does not match the primary key of `{table}`")]
+    #[error(
+        "ON CONFLICT target does not match the primary key of `{table}` or one of its unique indexes"
+    )]
     ConflictTarget { table: String },
     #[error(
         "ON CONFLICT DO UPDATE cannot change a row a second time: row {row} has the key of an earlier one"
@@ -219,11 +237,13 @@ impl Error {
             Self::Name(_)
             | Self::RequestId { .. }
             | Self::Definition { .. }
+            | Self::IndexedColumn { .. }
             | Self::WrongKind { .. } => ErrorCode::InvalidInput,
             Self::TableNotFound { .. } => ErrorCode::TableNotFound,
             Self::NamespaceNotFound { .. } => ErrorCode::NamespaceNotFound,
             Self::UserNotFound { .. }
             | Self::ViewNotFound { .. }
+            | Self::IndexNotFound { .. }
             | Self::LiveQueryNotFound { .. } => ErrorCode::NotFound,
             Self::AlreadyExists { .. } => ErrorCode::AlreadyExists,
             Self::PermissionDenied { .. } => ErrorCode::PermissionDenied,
@@ -239,6 +259,8 @@ impl Error {
             | Self::Plan { .. } => ErrorCode::InvalidSql,
             Self::PrimaryKey { .. }
             | Self::KeyTooLong { .. }
+            | Self::Unique { .. }
+            | Self::IndexedTooLong { .. }
             | Self::NullColumn { .. }
             | Self::NullsPresent { .. }
             | Self::NoValueForRows { .. }
@@ -266,11 +288,12 @@ impl Error {
             Self::Sql(error) => error.hint().map(str::to_owned),
             Self::Cell { source, .. } => source.hint().map(str::to_owned),
             Self::Statement { source, .. } => source.hint(),
-            Self::TableNotFound { suggestion, .. } | Self::ColumnNotFound { suggestion, .. } => {
-                suggestion
-                    .as_ref()
-                    .map(|name| format!("did you mean `{name}`?"))
-            }
+            Self::IndexedColumn { index, .. } => Some(format!("DROP INDEX {index} first")),
+            Self::TableNotFound { suggestion, .. }
+            | Self::IndexNotFound { suggestion, .. }
+            | Self::ColumnNotFound { suggestion, .. } => suggestion
+                .as_ref()
+                .map(|name| format!("did you mean `{name}`?")),
             Self::Unsupported { hint, .. } => hint.clone(),
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {
                 Some("DROP NAMESPACE … CASCADE drops what it holds too".to_owned())

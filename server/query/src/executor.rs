@@ -197,13 +197,8 @@ impl Executor {
         };
         prepared.check_params(call.params)?;
         let selection = match statement {
-            Statement::Select(query) => {
-                self.inner
-                    .planner
-                    .select(call.caller, query, &call.context())
-                    .await?
-            }
-            Statement::Explain { .. } => read::explain(&call, statement).await?,
+            Statement::Select(query) => read::batches(&call, prepared, query).await?,
+            Statement::Explain { .. } => read::explain(&call, prepared, statement).await?,
             _ => return Err(Error::NotStreamable),
         };
         let Selection {
@@ -316,6 +311,7 @@ impl Call<'_> {
                 ddl::show::describe(self, table, *history).await
             }
             Statement::ShowStats { table } => ddl::show::stats(self, table).await,
+            Statement::Index(statement) => ddl::indexes::run(self, statement).await,
             Statement::Storage(statement) => cold_tier::run(self, statement).await,
             Statement::CreateUser(create) => users::create(self, create).await,
             Statement::AlterUser { user, change } => users::alter(self, user, change).await,

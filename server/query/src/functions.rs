@@ -10,6 +10,7 @@ pub(crate) mod kernel;
 mod search;
 pub(crate) mod series;
 mod session;
+mod statement;
 mod sum;
 pub(crate) mod text;
 mod time_zones;
@@ -17,17 +18,15 @@ pub(crate) mod times;
 mod to_char;
 mod windows;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use datafusion::common::tree_node::Transformed;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::{AggregateUDF, Expr, ScalarUDF};
-use kalam_engine::Engine;
-use kalam_model::{Timestamp, UserId};
 
 pub(crate) use json::JsonOperators;
 use kernel::Kernel as _;
+pub(crate) use statement::StatementFunctions;
 
 /// Bytes of values that one call of a function may give for one batch.
 pub(crate) const VALUES_BYTES_MAX: usize = kalam_sql::TEXT_BYTES_MAX;
@@ -76,24 +75,4 @@ pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
         .into_iter()
         .map(sum::checked)
         .collect()
-}
-
-/// The functions of one statement, by name: who asks and when is fixed when it is planned (I8).
-pub(crate) fn bound(
-    engine: &Arc<Engine>,
-    user: &UserId,
-    now: Timestamp,
-) -> BTreeMap<String, Arc<ScalarUDF>> {
-    let mut functions = BTreeMap::new();
-    for function in ids::all(engine, now)
-        .into_iter()
-        .chain(session::all(user, now))
-    {
-        let function = Arc::new(function);
-        for alias in function.aliases() {
-            functions.insert(alias.clone(), Arc::clone(&function));
-        }
-        functions.insert(function.name().to_owned(), function);
-    }
-    functions
 }

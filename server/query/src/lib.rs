@@ -1,7 +1,7 @@
 //! SQL in, results out: parsing, rights, routing, planning and the conditional writes.
 //!
-//! Reads and writes by primary key go straight to the engine ([`point`]); everything else is planned by DataFusion. This
-//! is the only crate that knows DataFusion.
+//! Reads and writes by primary key go straight to the engine ([`point`]), and so do plain queries of few rows ([`direct`]);
+//! everything else is planned by DataFusion. This is the only crate that knows DataFusion.
 
 mod cache;
 mod call;
@@ -9,6 +9,7 @@ mod clauses;
 mod cold_tier;
 mod context;
 mod ddl;
+mod direct;
 mod dml;
 mod encode;
 mod error;
@@ -20,6 +21,7 @@ mod live;
 mod memory;
 mod names;
 mod params;
+mod plan_cache;
 mod planning;
 mod point;
 mod pushdown;

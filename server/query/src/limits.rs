@@ -25,6 +25,10 @@ pub struct Limits {
     pub unsent_answers_bytes: u64,
     /// Memory of parsed statements that are kept for their next use.
     pub statement_cache_bytes: u64,
+    /// Memory of plans that are kept for their next use.
+    pub plan_cache_bytes: u64,
+    /// Rows that a plain query may read before it is left to the planner.
+    pub direct_rows_max: usize,
 }
 
 impl Default for Limits {
@@ -38,6 +42,8 @@ impl Default for Limits {
             command_bytes_max: 16 << 20,
             sql_bytes_max: 4 << 20,
             statement_cache_bytes: 8 << 20,
+            plan_cache_bytes: 16 << 20,
+            direct_rows_max: 4_096,
         }
     }
 }

@@ -28,12 +28,14 @@ use kalam_store::Snapshot;
 use crate::clauses::{self, FunctionKind};
 use crate::context::{Moment, StatementContext};
 use crate::error::Error;
+use crate::functions::StatementFunctions;
+use crate::plan_cache::{PlanCache, Sources};
 use crate::planning::Receiver;
 use crate::server_facts::ServerFacts;
 use crate::syntax::{self, Relations};
 use crate::table::{SeqColumn, TableSource};
 use crate::visible::{self, VIEW_DEPTH_MAX};
-use crate::{functions, planning, system, ties};
+use crate::{planning, system, ties};
 
 /// What one statement sees: fixed when it begins.
 pub(crate) struct World<'a> {
@@ -44,7 +46,10 @@ pub(crate) struct World<'a> {
     pub state: &'a SessionState,
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
-    functions: BTreeMap<String, Arc<ScalarUDF>>,
+    pub plans: &'a PlanCache,
+    functions: StatementFunctions,
+    /// Of the query that is being planned.
+    sources: RefCell<Sources>,
     /// Set while columns of views are looked up: a view of `information_schema` then needs no rows of it.
     describing: Cell<bool>,
     /// Names that were looked up for the statement, also those inside of views.
@@ -57,13 +62,13 @@ impl<'a> World<'a> {
     pub fn new(
         engine: &'a Arc<Engine>,
         facts: &'a ServerFacts,
+        plans: &'a PlanCache,
         caller: &'a Caller,
         context: &StatementContext,
         state: &'a SessionState,
     ) -> Self {
-        let moment = context.moment.clone();
-        let Moment { snapshot, catalog } = moment.unwrap_or_else(|| Moment::now(engine));
-        let functions = functions::bound(engine, &caller.user, context.now);
+        let Moment { snapshot, catalog } = context.moment.clone();
+        let functions = StatementFunctions::new(engine, &caller.user, context.now);
         Self {
             engine,
             facts,
@@ -72,7 +77,9 @@ impl<'a> World<'a> {
             state,
             snapshot,
             catalog,
+            plans,
             functions,
+            sources: RefCell::default(),
             describing: Cell::new(false),
             relations: Cell::new(0),
             columns: RefCell::default(),
@@ -82,6 +89,21 @@ impl<'a> World<'a> {
     /// Plans a query whose names without namespace mean `namespace`. Once its parameters are bound,
     /// [`finish`](Self::finish) makes it ready to run.
     pub fn plan(&self, query: &ast::Query, namespace: &Namespace) -> Result<LogicalPlan, Error> {
+        let key = (namespace.clone(), kalam_sql::canonical_query(query));
+        if let Some(plan) = self.plans.get(&key, &self.catalog, self.caller) {
+            return Ok(plan);
+        }
+        let plan = self.plan_once(query, namespace)?;
+        self.plans.offer(key, &plan, self.sources.take());
+        Ok(plan)
+    }
+
+    /// The same for a query that has values of parameters in it, and so is not kept.
+    pub fn plan_once(
+        &self,
+        query: &ast::Query,
+        namespace: &Namespace,
+    ) -> Result<LogicalPlan, Error> {
         self.relations.set(0);
         let plan = self.plan_within(query, namespace, VIEW_DEPTH_MAX)?;
         // A query of WITH is planned once and stands in the plan as often as it is named.
@@ -104,9 +126,11 @@ impl<'a> World<'a> {
         Ok(plan)
     }
 
-    /// Settles the types of a whole plan, with the views in it.
+    /// Binds user and time, and settles the types of a whole plan, with the views in it.
     pub fn finish(&self, plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan, Error> {
-        planning::settle_types(plan, receiver)
+        self.functions
+            .bind_plan(plan)
+            .and_then(|plan| planning::settle_types(plan, receiver))
             .and_then(planning::agreeing_recursion)
             .map_err(|error| self.told(error))
     }
@@ -144,7 +168,7 @@ impl<'a> World<'a> {
 
     /// In the order in which the planner looks a function up.
     fn function_kind(&self, name: &str) -> FunctionKind {
-        let scalar = self.functions.contains_key(name)
+        let scalar = self.functions.names().any(|own| own == name)
             || self.state.scalar_functions().contains_key(name)
             || self.state.higher_order_functions().contains_key(name)
             || matches!(name, "unnest" | "unnest_outer");
@@ -262,6 +286,7 @@ impl Names<'_> {
         };
         let world = self.world;
         if system::is_server_name(namespace, name.table()) {
+            world.sources.borrow_mut().has_rows = true;
             return match system::source(world, namespace, name.table())? {
                 Some(source) => Ok(source),
                 None => Err(self.not_found(namespace, name.table())),
@@ -271,21 +296,16 @@ impl Names<'_> {
             .and_then(|namespace| TableId::new(namespace, name.table()))
             .ok();
         if let Some(table) = id.as_ref().and_then(|id| world.catalog.table(id))
-            && let Ok(scope) = world.caller.may_read(&table.def)
+            && world.caller.may_read(&table.def).is_ok()
         {
-            let snapshot = world.snapshot.clone();
-            return Ok(Arc::new(TableSource::new(
-                Arc::clone(table),
-                scope,
-                snapshot,
-                world.now,
-                self.seq,
-            )));
+            world.sources.borrow_mut().tables.push(Arc::clone(table));
+            return Ok(Arc::new(TableSource::new(Arc::clone(table), self.seq)));
         }
         match id.as_ref().and_then(|id| world.catalog.view(id)) {
             Some(view)
                 if self.depth > 0 && visible::sees_view(&world.catalog, world.caller, view) =>
             {
+                world.sources.borrow_mut().views.push(Arc::clone(view));
                 Ok(Arc::new(ViewTable::new(
                     world.view(view, self.depth)?,
                     None,
@@ -341,6 +361,11 @@ impl ContextProvider for Names<'_> {
         name: &str,
         args: Vec<Expr>,
     ) -> Result<Arc<dyn LogicalSource>> {
+        self.world.sources.borrow_mut().has_rows = true;
+        let args = args
+            .into_iter()
+            .map(|arg| Ok(self.world.functions.bind(arg)?.data))
+            .collect::<Result<_>>()?;
         planning::table_function(name, args, self.world.state).map(provider_as_source)
     }
 
@@ -363,10 +388,10 @@ impl ContextProvider for Names<'_> {
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
-        let bound = self.world.functions.get(name);
-        bound
-            .or_else(|| self.world.state.scalar_functions().get(name))
-            .cloned()
+        self.world
+            .functions
+            .stand_in(name)
+            .or_else(|| self.world.state.scalar_functions().get(name).cloned())
     }
 
     fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {
@@ -394,7 +419,7 @@ impl ContextProvider for Names<'_> {
             .state
             .scalar_functions()
             .keys()
-            .chain(self.world.functions.keys())
+            .chain(self.world.functions.names())
             .cloned()
             .collect()
     }

@@ -35,9 +35,9 @@ pub(crate) fn plan(
     }
     // Some functions cannot be planned with an argument of unknown type.
     let partly = with_literals(query, context, &compared(query));
-    match world.plan(&partly, &context.namespace) {
+    match world.plan_once(&partly, &context.namespace) {
         Ok(open) => bind(world, open, &partly, context),
-        Err(_) => world.plan(
+        Err(_) => world.plan_once(
             &with_literals(query, context, &HashSet::new()),
             &context.namespace,
         ),
@@ -59,7 +59,7 @@ fn bind(
         // One parameter stands beside columns of several types.
         Err(_) => {
             let (query, given) = apart(query);
-            let open = world.plan(&query, &context.namespace)?;
+            let open = world.plan_once(&query, &context.namespace)?;
             let inferred = open
                 .get_parameter_fields()
                 .map_err(|error| world.told(error))?;

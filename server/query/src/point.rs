@@ -1,16 +1,13 @@
-//! Reads and writes by primary key that need no planner: of rows whose keys are named, and of pages in key order.
+//! Reads and writes by primary key that need no planner.
 //!
 //! Whatever is not understood here completely is left to the planner, whose answers these equal.
-
-mod page;
 
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey, Scope, TableKind};
-use kalam_sql::ast::{self, GroupByExpr, SelectFlavor, SetExpr, TableFactor};
-use kalam_sql::statement::TableRef;
+use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::{ColumnScope, Effort, EvalContext, Expr, Limit, PointFilter, RowValues};
 use kalam_store::{Lookup, Slice, SliceReader, key};
 
@@ -21,10 +18,9 @@ use crate::dml::plan::{Form, Plan};
 use crate::dml::returning::{KnownSeq, Output, mentions_seq};
 use crate::dml::work::{Found, SliceId, Work};
 use crate::error::Error;
+use crate::resolve;
 use crate::result::{self, Answer};
 use crate::visible::folded;
-
-pub(crate) use page::PageSelect;
 
 /// A filter that names rows by their whole key.
 pub(crate) struct KeyFilter {
@@ -34,7 +30,7 @@ pub(crate) struct KeyFilter {
 }
 
 /// What rows must fulfil besides where they lie.
-pub(crate) struct Conditions(Vec<Expr>);
+struct Conditions(Vec<Expr>);
 
 /// A SELECT by key.
 pub(crate) struct PointSelect {
@@ -116,13 +112,6 @@ impl Conditions {
     }
 }
 
-/// A table that the caller may read, with the compiled query.
-struct Target {
-    table: Arc<Table>,
-    scope: Scope,
-    plan: Arc<Plan>,
-}
-
 /// A SELECT by key that is about to read its rows.
 pub(crate) struct PointRead {
     pub table: Arc<Table>,
@@ -131,28 +120,20 @@ pub(crate) struct PointRead {
     plan: Arc<Plan>,
 }
 
-/// Answers a SELECT by key, or of a page in key order; `None` leaves it to the planner, also if the table is missing or
-/// hidden.
+/// Answers a SELECT by key; `None` leaves it to others, also if the table is missing or hidden.
 pub(crate) async fn select(
     call: &Call<'_>,
+    moment: &Moment,
     prepared: &Prepared,
     query: &ast::Query,
 ) -> Result<Option<Answer>, Error> {
-    if prepared.point_table(query).is_none() {
-        return Ok(None);
-    }
-    let Moment { snapshot, catalog } = call.moment();
-    let Some(target) = Target::open(call, &catalog, prepared, query)? else {
+    let Some(mut read) = PointRead::open(call, &moment.catalog, prepared, query)? else {
         return Ok(None);
     };
-    let slice = Slice::new(target.table.def.number, &target.scope);
-    let reader = SliceReader::new(&snapshot, &target.table.layouts, slice, call.now);
-    if let Form::Page(page) = &target.plan.form {
-        return Box::pin(page.answer(call, &reader)).await;
-    }
-    let Some(read) = PointRead::new(call, target)? else {
-        return Ok(None);
-    };
+    let slice = Slice::new(read.table.def.number, &read.scope);
+    let reader = SliceReader::new(&moment.snapshot, &read.table.layouts, slice, call.now);
+    // In the order of `_seq`, as every other way gives them. A key that cannot be read fails when its row is read.
+    read.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
     read.answer(call, Source::Stored(&mut Lookup::new(reader)))
         .await
 }
@@ -173,33 +154,6 @@ impl Source<'_> {
     }
 }
 
-impl Target {
-    fn open(
-        call: &Call<'_>,
-        catalog: &Catalog,
-        prepared: &Prepared,
-        query: &ast::Query,
-    ) -> Result<Option<Self>, Error> {
-        let Some(reference) = prepared.point_table(query) else {
-            return Ok(None);
-        };
-        let Some(table) = prepared
-            .table_id(&call.namespace, reference)
-            .and_then(|id| catalog.table(id))
-        else {
-            return Ok(None);
-        };
-        let Ok(scope) = call.caller.may_read(&table.def) else {
-            return Ok(None);
-        };
-        Ok(Some(Self {
-            table: Arc::clone(table),
-            scope,
-            plan: prepared.plan(table, || compile(query, table))?,
-        }))
-    }
-}
-
 impl PointRead {
     /// `None` if the query is not of that form.
     pub fn open(
@@ -208,14 +162,14 @@ impl PointRead {
         prepared: &Prepared,
         query: &ast::Query,
     ) -> Result<Option<Self>, Error> {
-        match Target::open(call, catalog, prepared, query)? {
-            Some(target) => Self::new(call, target),
-            None => Ok(None),
-        }
-    }
-
-    fn new(call: &Call<'_>, target: Target) -> Result<Option<Self>, Error> {
-        let Form::Select(select) = &target.plan.form else {
+        let [id] = prepared.plain_tables(&call.namespace, query) else {
+            return Ok(None);
+        };
+        let Some((table, scope)) = resolve::readable(catalog, call.caller, id) else {
+            return Ok(None);
+        };
+        let plan = prepared.plan(table, || Ok(compile(query, table)))?;
+        let Form::Select(select) = &plan.form else {
             return Ok(None);
         };
         let Some(keys) = select.key.keys(call)? else {
@@ -228,9 +182,8 @@ impl PointRead {
         {
             return Ok(None);
         }
-        let Target { table, scope, plan } = target;
         Ok(Some(Self {
-            table,
+            table: Arc::clone(table),
             scope,
             keys,
             plan,
@@ -246,7 +199,9 @@ impl PointRead {
         let Form::Select(select) = &self.plan.form else {
             return Ok(None);
         };
-        let mut rows = Rows::new(call, &select.key.rest, &select.output, 256);
+        // One for all rows: they are read on a thread that every request shares.
+        let context = call.eval_within(Effort::SMALL);
+        let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
         for (index, key) in self.keys.iter().enumerate() {
             let Some(found) = call
                 .reading(source.find(key, &self.keys[index + 1..]))
@@ -254,92 +209,55 @@ impl PointRead {
             else {
                 continue;
             };
-            let seq = found.seq_for(select.uses_seq)?;
-            if rows.add(&found.row, seq)?.is_none() {
-                return Ok(None);
+            call.check_time()?;
+            match select.append(call, &context, &found, &mut encoded) {
+                Ok(is_accepted) => count += u64::from(is_accepted),
+                // A parameter has a type that only the planner handles, or too much text is compared.
+                Err(Error::Sql(error)) if error.is_for_planner() => return Ok(None),
+                Err(error) => return Err(error),
             }
+            call.room.check(count, encoded.len())?;
         }
-        Ok(Some(rows.answer()))
+        Ok(Some(result::encoded_rows(
+            &call.caller.user,
+            select.output.columns(),
+            encoded,
+            count,
+        )))
     }
 }
 
-/// The answer, row by row.
-struct Rows<'a, 'c> {
-    call: &'a Call<'c>,
-    /// One for all rows: they are read on a thread that every request shares.
-    context: EvalContext<'c>,
-    conditions: &'a Conditions,
-    output: &'a Output,
-    encoded: Vec<u8>,
-    count: u64,
-}
-
-impl<'a, 'c> Rows<'a, 'c> {
-    fn new(
-        call: &'a Call<'c>,
-        conditions: &'a Conditions,
-        output: &'a Output,
-        bytes: usize,
-    ) -> Self {
-        Self {
-            call,
-            context: call.eval_within(Effort::SMALL),
-            conditions,
-            output,
-            encoded: Vec::with_capacity(bytes),
-            count: 0,
-        }
-    }
-
-    /// Adds a row if it fulfils the conditions, and says whether it does. `None` leaves the query to the planner: a
-    /// parameter turned out to have a type that only it handles, or too much text is compared.
-    fn add(&mut self, row: &Row, seq: SeqId) -> Result<Option<bool>, Error> {
-        self.call.check_time()?;
-        match self.append(row, seq) {
-            Ok(accepted) => {
-                self.count += u64::from(accepted);
-                self.call.room.check(self.count, self.encoded.len())?;
-                Ok(Some(accepted))
-            }
-            Err(Error::Sql(error)) if error.is_for_planner() => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn append(&mut self, row: &Row, seq: SeqId) -> Result<bool, Error> {
-        let accepted = self.conditions.accept(row, seq, &self.context)?;
-        if accepted {
-            let (seq, room) = (KnownSeq::Known(seq), &self.call.room);
+impl PointSelect {
+    /// Encodes a row if it fulfils the filter, and says whether it does.
+    fn append(
+        &self,
+        call: &Call<'_>,
+        context: &EvalContext<'_>,
+        found: &Found,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, Error> {
+        let seq = KnownSeq::Known(found.seq_for(self.uses_seq)?);
+        let is_accepted = self.key.accepts(found, context)?;
+        if is_accepted {
             self.output
-                .append(row, seq, &self.context, room, &mut self.encoded)?;
+                .append(&found.row, seq, context, &call.room, out)?;
         }
-        Ok(accepted)
-    }
-
-    fn answer(self) -> Answer {
-        let columns = self.output.columns();
-        result::encoded_rows(&self.call.caller.user, columns, self.encoded, self.count)
+        Ok(is_accepted)
     }
 }
 
-/// The compiled form of a query for which [`table_of`] named the table.
-pub(crate) fn compile(query: &ast::Query, table: &Arc<Table>) -> Result<Plan, Error> {
-    let form = match query.body.as_ref() {
+/// The compiled form of a plain query of one table.
+fn compile(query: &ast::Query, table: &Arc<Table>) -> Plan {
+    let select = match query.body.as_ref() {
         SetExpr::Select(select) if table.def.kind != TableKind::Stream => {
-            if let Some(select) = point_select(query, select, table) {
-                Form::Select(select)
-            } else if let Some(page) = PageSelect::compile(query, select, table) {
-                Form::Page(page)
-            } else {
-                Form::Planned
-            }
+            point_select(query, select, table)
         }
-        _ => Form::Planned,
+        _ => None,
     };
-    Ok(Plan {
+    Plan {
         table: Arc::clone(table),
-        form,
-    })
+        form: select.map_or(Form::Search, Form::Select),
+    }
 }
 
 fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Option<PointSelect> {
@@ -366,115 +284,5 @@ fn alias_of(select: &ast::Select) -> Option<String> {
     match select.from.first().map(|from| &from.relation) {
         Some(TableFactor::Table { alias, .. }) => alias.as_ref().map(|alias| folded(&alias.name)),
         _ => None,
-    }
-}
-
-/// The one table of a query that has nothing but a projection, a filter, an order and a limit.
-pub(crate) fn table_of(query: &ast::Query) -> Option<TableRef> {
-    let ast::Query {
-        with: None,
-        body,
-        order_by: _,
-        limit_clause: _,
-        fetch: None,
-        locks,
-        for_clause: None,
-        settings: None,
-        format_clause: None,
-        pipe_operators,
-    } = query
-    else {
-        return None;
-    };
-    let SetExpr::Select(select) = body.as_ref() else {
-        return None;
-    };
-    if !locks.is_empty() || !pipe_operators.is_empty() {
-        return None;
-    }
-    let ast::Select {
-        select_token: _,
-        optimizer_hints,
-        distinct: None,
-        select_modifiers: None,
-        top: None,
-        top_before_distinct: _,
-        projection: _,
-        exclude: None,
-        into: None,
-        from,
-        lateral_views,
-        prewhere: None,
-        selection: _,
-        connect_by,
-        group_by: GroupByExpr::Expressions(groups, modifiers),
-        cluster_by,
-        distribute_by,
-        sort_by,
-        having: None,
-        named_window,
-        qualify: None,
-        window_before_qualify: _,
-        value_table_mode: None,
-        flavor: SelectFlavor::Standard,
-    } = select.as_ref()
-    else {
-        return None;
-    };
-    let plain = optimizer_hints.is_empty()
-        && lateral_views.is_empty()
-        && connect_by.is_empty()
-        && groups.is_empty()
-        && modifiers.is_empty()
-        && cluster_by.is_empty()
-        && distribute_by.is_empty()
-        && sort_by.is_empty()
-        && named_window.is_empty();
-    let [from] = from.as_slice() else { return None };
-    if !plain || !from.joins.is_empty() {
-        return None;
-    }
-    plain_table(&from.relation)
-}
-
-fn plain_table(relation: &TableFactor) -> Option<TableRef> {
-    let TableFactor::Table {
-        name,
-        alias,
-        args: None,
-        with_hints,
-        version: None,
-        with_ordinality: false,
-        partitions,
-        json_path: None,
-        sample: None,
-        index_hints,
-    } = relation
-    else {
-        return None;
-    };
-    let renames = alias
-        .as_ref()
-        .is_some_and(|alias| !alias.columns.is_empty() || alias.at.is_some());
-    if renames || !with_hints.is_empty() || !partitions.is_empty() || !index_hints.is_empty() {
-        return None;
-    }
-    let parts = name
-        .0
-        .iter()
-        .map(|part| part.as_ident().map(folded))
-        .collect::<Option<Vec<_>>>()?;
-    match <[String; 2]>::try_from(parts) {
-        Ok([namespace, name]) => Some(TableRef {
-            namespace: Some(namespace),
-            name,
-        }),
-        Err(parts) => {
-            let [name] = <[String; 1]>::try_from(parts).ok()?;
-            Some(TableRef {
-                namespace: None,
-                name,
-            })
-        }
     }
 }

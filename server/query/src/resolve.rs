@@ -63,6 +63,16 @@ pub(crate) fn visible_table(
         .ok_or_else(|| not_found(catalog, caller, namespace, reference))
 }
 
+/// A table with the slice of it that the caller reads; `None` if it is missing or hidden.
+pub(crate) fn readable<'a>(
+    catalog: &'a Catalog,
+    caller: &Caller,
+    id: &TableId,
+) -> Option<(&'a Arc<Table>, Scope)> {
+    let table = catalog.table(id)?;
+    Some((table, caller.may_read(&table.def).ok()?))
+}
+
 /// The slice of `table` that the caller writes.
 pub(crate) fn write_scope(
     catalog: &Catalog,

@@ -4,6 +4,8 @@
 //! filter, its columns are decoded first and the others only for rows that pass.
 
 mod filter;
+mod joins;
+mod partner;
 mod ranges;
 
 use std::sync::Arc;
@@ -27,35 +29,33 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt as _, stream};
 use kalam_engine::Table;
-use kalam_model::{SeqRange, TableDef, TableKind};
-use kalam_store::{Batches, Direction, Keys, Slice, SliceReader, Wanted};
+use kalam_model::{Restriction, SeqRange, TableKind};
+use kalam_store::{Batches, Direction, Finder, LISTED_ROWS_MAX, Listed, SliceReader, Wanted};
 
 use crate::pushdown::{self, SEQ_COLUMN};
 use crate::table::TableSource;
+use partner::Partner;
 use ranges::Ranges;
+
+pub(crate) use joins::IndexJoins;
 
 /// Rows of one batch at most.
 pub(crate) const BATCH_ROWS: usize = 8_192;
 
 /// What is read, and which of it passes.
+#[derive(Clone)]
 pub(crate) struct Scan {
     table: Arc<Table>,
     reader: SliceReader,
     wanted: Arc<Wanted>,
+    restrictions: Vec<Restriction>,
+    /// The rows that may pass, if a key or index tells.
+    listed: Option<Listed>,
+    /// The other side of a join, whose values name fewer rows.
+    partner: Option<Arc<Partner>>,
     range: SeqRange,
     schema: SchemaRef,
     condition: Option<Arc<dyn PhysicalExpr>>,
-}
-
-fn keys_of(filters: &[Expr], table: &TableDef) -> Keys {
-    // STREAM tables have no key index.
-    if table.kind == TableKind::Stream {
-        return Keys::All;
-    }
-    if let Some(keys) = pushdown::keys(filters, table) {
-        return Keys::Named(keys);
-    }
-    pushdown::key_range(filters, table).map_or(Keys::All, Keys::Range)
 }
 
 impl Scan {
@@ -69,19 +69,46 @@ impl Scan {
         let whole = source.schema();
         let table = Arc::clone(&source.table);
         let (filter, condition) = filter::compile(&whole, state, filters)?.unzip();
-        let slice = Slice::new(table.def.number, &source.scope);
+        let reader = source.reader(state)?;
+        let restrictions: Vec<_> = filters
+            .iter()
+            .flat_map(|filter| pushdown::restrictions(filter, &table.def))
+            .collect();
+        let finder = Finder {
+            reader: &reader,
+            indexes: &table.indexes,
+            restrictions: &restrictions,
+        };
         Ok(Self {
             schema: Arc::new(whole.project(&projection)?),
-            range: pushdown::seq_range(filters),
+            range: Restriction::seqs(&restrictions, &table.def),
+            listed: finder.list(LISTED_ROWS_MAX).map_err(external)?,
+            restrictions,
+            partner: None,
             wanted: Arc::new(Wanted {
                 columns: projection,
-                keys: keys_of(filters, &table.def),
+
                 filter,
             }),
-            reader: SliceReader::new(&source.snapshot, &table.layouts, slice, source.now),
+            reader,
             table,
             condition,
         })
+    }
+
+    async fn open(&self, range: SeqRange, direction: Direction) -> Result<Batches> {
+        let joined = match &self.partner {
+            Some(partner) => partner.listed(self).await?,
+            None => None,
+        };
+        self.reader
+            .batches(
+                Arc::clone(&self.wanted),
+                joined.or(self.listed.as_ref()),
+                range,
+                direction,
+            )
+            .map_err(external)
     }
 
     fn seq_index(&self) -> Option<usize> {
@@ -111,8 +138,9 @@ impl TableScan {
     /// few for that.
     pub fn in_partitions(&self, count: usize) -> Result<Option<Self>> {
         let scan = &self.scan;
-        let is_whole_range =
-            matches!(scan.wanted.keys, Keys::All) && scan.table.def.kind != TableKind::Stream;
+        let is_whole_range = scan.listed.is_none()
+            && scan.partner.is_none()
+            && scan.table.def.kind != TableKind::Stream;
         if !is_whole_range || self.partitions > 1 || self.limit.is_some() {
             return Ok(None);
         }
@@ -197,13 +225,12 @@ impl DisplayAs for TableScan {
         if let Some(condition) = &scan.condition {
             write!(f, ", filter={condition}")?;
         }
-        match &scan.wanted.keys {
-            Keys::Named(keys) => write!(f, ", keys={}", keys.len())?,
-            Keys::Range(_) => f.write_str(", keys=range")?,
-            Keys::All if scan.range != SeqRange::ALL => {
-                write!(f, ", _seq={}..={}", scan.range.first, scan.range.last)?;
-            }
-            Keys::All => {}
+        if let Some(partner) = &scan.partner {
+            write!(f, ", {partner}")?;
+        } else if let Some(listed) = &scan.listed {
+            write!(f, ", {}", listed.via)?;
+        } else if scan.range != SeqRange::ALL {
+            write!(f, ", _seq={}..={}", scan.range.first, scan.range.last)?;
         }
         if self.direction == Direction::Reverse {
             f.write_str(", reverse")?;
@@ -358,11 +385,7 @@ impl Partition {
                 let Some(range) = self.ranges.take(self.direction) else {
                     break;
                 };
-                let batches =
-                    self.scan
-                        .reader
-                        .batches(Arc::clone(&self.scan.wanted), range, self.direction);
-                self.batches = Some(batches.map_err(external)?);
+                self.batches = Some(self.scan.open(range, self.direction).await?);
                 continue;
             };
             match batches

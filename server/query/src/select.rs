@@ -26,10 +26,11 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 
-use crate::context::{QueryEngine, StatementContext};
+use crate::context::{Moment, QueryEngine, StatementContext};
 use crate::error::Error;
 use crate::limits::Limits;
 use crate::names::World;
+use crate::plan_cache::PlanCache;
 use crate::planning::Receiver;
 use crate::scan::BATCH_ROWS;
 use crate::server_facts::ServerFacts;
@@ -90,6 +91,7 @@ struct Shared {
     engine: Arc<Engine>,
     limits: Limits,
     facts: ServerFacts,
+    plans: PlanCache,
     started: Mutex<Option<Arc<QueryEngine>>>,
 }
 
@@ -97,6 +99,7 @@ impl Planner {
     pub fn new(engine: Arc<Engine>, limits: Limits, facts: ServerFacts) -> Self {
         Self {
             shared: Arc::new(Shared {
+                plans: PlanCache::new(limits.plan_cache_bytes),
                 engine,
                 limits,
                 facts,
@@ -294,14 +297,21 @@ impl Shared {
             params: Vec::new(),
             rounded: None,
             now,
-            moment: None,
+            moment: Moment::now(&self.engine),
             deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
         };
         let engine = self.query_engine()?;
-        let state = engine.session(&context);
         let caller = system::served::reader();
+        let state = engine.session(&caller, &context);
         let (rows, _counted) = memory::with_constants(engine.reservation(), || {
-            let world = World::new(&self.engine, &self.facts, &caller, &context, &state);
+            let world = World::new(
+                &self.engine,
+                &self.facts,
+                &self.plans,
+                &caller,
+                &context,
+                &state,
+            );
             system::served::rows(&world, name)
         });
         rows
@@ -358,11 +368,12 @@ impl Work {
     }
 
     fn plan_uncounted(self) -> Result<Planned, Error> {
-        let state = self.engine.session(&self.context);
+        let state = self.engine.session(&self.caller, &self.context);
         let shared = &self.shared;
         let world = World::new(
             &shared.engine,
             &shared.facts,
+            &shared.plans,
             &self.caller,
             &self.context,
             &state,

@@ -5,6 +5,7 @@
 mod audit_log;
 mod columns;
 mod datatypes;
+pub(crate) mod indexes;
 mod information_schema;
 mod jobs;
 pub(crate) mod live;
@@ -55,13 +56,14 @@ enum Rows {
 const OF_EVERYBODY: [&str; 3] = ["live", "live_queries", "sessions"];
 
 /// Every table that the server fills, in order of name.
-const TABLES: [ServerTable; 19] = [
+const TABLES: [ServerTable; 20] = [
     information_schema::COLUMNS,
     information_schema::SCHEMATA,
     information_schema::TABLES,
     audit_log::TABLE,
     columns::TABLE,
     datatypes::TABLE,
+    indexes::TABLE,
     jobs::TABLE,
     live::TABLE,
     live::QUERIES,

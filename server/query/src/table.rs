@@ -1,16 +1,17 @@
-//! A table as DataFusion sees it: one caller's slice of it, in one snapshot.
+//! A table as DataFusion sees it. Logical plans are kept for other callers, so whose slice is read, and in which snapshot, comes
+//! from the session when a scan is made (I8).
 
 use std::sync::Arc;
 
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::Result;
+use datafusion::common::{Result, internal_datafusion_err};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use kalam_engine::Table;
-use kalam_model::{Scope, Timestamp};
-use kalam_store::{Snapshot, arrow_types};
+use kalam_model::{Caller, Timestamp};
+use kalam_store::{Slice, SliceReader, Snapshot, arrow_types};
 
 use crate::encode::KEY_KEY;
 use crate::pushdown;
@@ -23,32 +24,45 @@ pub(crate) enum SeqColumn {
     Offered,
 }
 
-/// What a statement reads of a table: the slice of its caller (I8) as it was when the statement began (I4).
-pub(crate) struct TableSource {
-    pub table: Arc<Table>,
-    pub scope: Scope,
+/// Who reads, and the rows as they were when the statement began (I4).
+pub(crate) struct Reading {
+    pub caller: Caller,
     pub snapshot: Snapshot,
     /// Decides which rows of a STREAM table have expired.
     pub now: Timestamp,
+}
+
+/// One version of a table.
+pub(crate) struct TableSource {
+    pub table: Arc<Table>,
     schema: SchemaRef,
 }
 
 impl TableSource {
-    pub fn new(
-        table: Arc<Table>,
-        scope: Scope,
-        snapshot: Snapshot,
-        now: Timestamp,
-        seq: SeqColumn,
-    ) -> Self {
-        let schema = schema_of(&table, seq);
+    pub fn new(table: Arc<Table>, seq: SeqColumn) -> Self {
         Self {
+            schema: schema_of(&table, seq),
             table,
-            scope,
-            snapshot,
-            now,
-            schema,
         }
+    }
+
+    /// The slice of the session's caller, whose right was checked with the names of the query.
+    pub fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
+        let Table { def, layouts, .. } = &*self.table;
+        let reader = |reading: Arc<Reading>| {
+            let scope = reading.caller.may_read(def).ok()?;
+            Some(SliceReader::new(
+                &reading.snapshot,
+                layouts,
+                Slice::new(def.number, &scope),
+                reading.now,
+            ))
+        };
+        state
+            .config()
+            .get_extension()
+            .and_then(reader)
+            .ok_or_else(|| internal_datafusion_err!("a scan without a reader"))
     }
 }
 

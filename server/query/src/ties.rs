@@ -11,20 +11,20 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, TableFactor,
 };
 use kalam_engine::Table;
+use kalam_sql::plain::Shape;
 
 use crate::clauses::FunctionKind;
-use crate::point;
 use crate::pushdown::SEQ_COLUMN;
 use crate::visible::folded;
 
-/// Adds the key to the order of a query that reads the rows of one table and has a LIMIT. `table` is asked what a name
+/// Adds the key of its first table to the order of a plain query that has a LIMIT. `table` is asked what a name
 /// means.
 pub(crate) fn settle<'a>(
     query: &mut Query,
     table: impl FnOnce(&ObjectName) -> Option<&'a Arc<Table>>,
     kind_of: impl Fn(&str) -> FunctionKind,
 ) {
-    if query.limit_clause.is_none() || point::table_of(query).is_none() {
+    if query.limit_clause.is_none() || Shape::of(query).is_none() {
         return;
     }
     let (SetExpr::Select(select), Some(order_by)) = (&*query.body, &mut query.order_by) else {
@@ -42,7 +42,7 @@ pub(crate) fn settle<'a>(
     }
     let named = terms
         .iter()
-        .filter_map(|term| column_of(&term.expr, select))
+        .filter_map(|term| column_of(&term.expr, select, &qualifier))
         .collect::<Vec<_>>();
     if named.iter().any(|name| name == SEQ_COLUMN) {
         return;
@@ -95,10 +95,17 @@ fn gathers(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKin
 }
 
 /// The column of the table that a term of the order is.
-fn column_of(term: &Expr, select: &Select) -> Option<String> {
+fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String> {
     match term {
-        Expr::Identifier(name) => Some(folded(name)).filter(|name| !is_renamed(select, name)),
-        Expr::CompoundIdentifier(parts) => parts.last().map(folded),
+        Expr::Identifier(name) if select.from[0].joins.is_empty() => {
+            Some(folded(name)).filter(|name| !is_renamed(select, name))
+        }
+        Expr::CompoundIdentifier(parts) => match &parts[..] {
+            [.., table, name] if Some(folded(table)) == qualifier.last().map(folded) => {
+                Some(folded(name))
+            }
+            _ => None,
+        },
         _ => None,
     }
 }

@@ -134,12 +134,11 @@ pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
             table: input.table("the name of a table")?,
         })
     } else {
-        let known = ["INDEXES", "API KEYS", "BACKUPS"];
+        let known = ["API KEYS", "BACKUPS"];
         match known.into_iter().find(|words| input.eat(words)) {
             Some(what) => unsupported(input, &format!("SHOW {what}")),
-            None => {
-                Err(input.expected("NAMESPACES, TABLES, STORAGES, MANIFEST or STATS FOR TABLE"))
-            }
+            None => Err(input
+                .expected("NAMESPACES, TABLES, INDEXES, STORAGES, MANIFEST or STATS FOR TABLE")),
         }
     }
 }
@@ -185,10 +184,7 @@ pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement
 
 /// Statements that begin with a word of their own and are not built: `what` names the form.
 pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>> {
-    const FORMS: [&str; 20] = [
-        "CREATE INDEX",
-        "CREATE UNIQUE INDEX",
-        "DROP INDEX",
+    const FORMS: [&str; 16] = [
         "CREATE API KEY",
         "DROP API KEY",
         "KILL QUERY",
@@ -204,7 +200,6 @@ pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>>
         "CLUSTER STEPDOWN",
         "CLUSTER TRIGGER ELECTION",
         "CLUSTER REBALANCE",
-        "SHOW INDEXES",
         "SHOW BACKUPS",
     ];
     let form = FORMS.into_iter().find(|form| input.is(form))?;

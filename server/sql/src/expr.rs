@@ -1,6 +1,6 @@
 //! Scalar expressions, compiled once and evaluated many times over [`Value`]s without a planner.
 //!
-//! Used for VALUES, DEFAULT, SET, RETURNING and filters by key. Whatever is not understood here completely is
+//! Used for VALUES, DEFAULT, SET, RETURNING and plain queries. Whatever is not understood here completely is
 //! [`Error::NotSimple`]: the caller then plans the expression with DataFusion, whose results these equal.
 
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
@@ -34,7 +34,9 @@ pub enum ColumnScope<'a> {
         table: &'a TableDef,
         alias: Option<&'a str>,
     },
-    /// The same, and `excluded.c`: the row that ON CONFLICT found in the way.
+    /// The columns of several tables, each with its alias, side by side in one row. Only the first table has `_seq`.
+    Tables(&'a [(&'a TableDef, Option<&'a str>)]),
+    /// The columns of one table, and `excluded.c`: the row that ON CONFLICT found in the way.
     TableAndExcluded {
         table: &'a TableDef,
         alias: Option<&'a str>,
@@ -230,6 +232,20 @@ pub(crate) struct Typed {
 }
 
 impl Typed {
+    /// Shows the node and all inside of it.
+    pub(crate) fn visit(&self, visit: &mut impl FnMut(&Node)) {
+        visit(&self.node);
+        self.parts().into_iter().for_each(|part| part.visit(visit));
+    }
+
+    pub(crate) const fn is_column(&self) -> bool {
+        matches!(self.node, Node::Column(_) | Node::Excluded(_) | Node::Seq)
+    }
+
+    pub(crate) fn reads_row(&self) -> bool {
+        self.is_column() || self.parts().into_iter().any(Self::reads_row)
+    }
+
     /// What the node is made of, in the order in which it is written.
     pub(crate) fn parts(&self) -> Vec<&Self> {
         match &self.node {

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use kalam_link_core::{DataType, Value};
+use kalam_model::Timestamp;
 use sqlparser::ast;
 
 use crate::coerce::time::DAY_MICROS;
@@ -166,12 +167,7 @@ impl Function {
         };
         let value = match self {
             Self::Now => Value::Timestamp(context.statement()?.now.0),
-            Self::CurrentDate => {
-                let days = context.statement()?.now.0.div_euclid(DAY_MICROS);
-                Value::Date(i32::try_from(days).map_err(|_| Error::OutOfRange {
-                    data_type: DataType::Date,
-                })?)
-            }
+            Self::CurrentDate => date_of(context.statement()?.now)?,
             Self::CurrentUser => Value::Text(context.statement()?.user.as_str().to_owned()),
             Self::SnowflakeId => {
                 let context = context.statement()?;
@@ -206,6 +202,14 @@ impl Function {
         };
         Ok(Cow::Owned(value))
     }
+}
+
+pub(crate) fn date_of(now: Timestamp) -> Result<Value, Error> {
+    i32::try_from(now.0.div_euclid(DAY_MICROS))
+        .map(Value::Date)
+        .map_err(|_| Error::OutOfRange {
+            data_type: DataType::Date,
+        })
 }
 
 /// Capitals letter by letter, as in PostgreSQL: `ß`, whose capital is two letters, stays.

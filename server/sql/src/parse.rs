@@ -231,6 +231,9 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
     if let Some(statement) = crate::storage::statement(input)? {
         return Ok(Statement::Storage(Box::new(statement)));
     }
+    if let Some(statement) = crate::index::statement(input)? {
+        return Ok(Statement::Index(statement));
+    }
     let first = input.word(0).unwrap_or_default();
     match first.as_str() {
         "SELECT" | "WITH" | "VALUES" => checked_query(input).map(Statement::Select),

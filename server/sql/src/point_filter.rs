@@ -58,7 +58,7 @@ fn compare_keys(a: &[Value], b: &[Value]) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-pub(crate) fn constant_value(
+fn constant_value(
     constant: &Expr,
     data_type: DataType,
     context: &EvalContext<'_>,
@@ -126,7 +126,7 @@ pub fn primary_key_lookup(
 }
 
 /// The operands of a chain of AND, in the order in which they are written.
-pub(crate) fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
+fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
     let mut pending = vec![filter];
     let mut found = Vec::new();
     while let Some(expr) = pending.pop() {
@@ -143,13 +143,13 @@ pub(crate) fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
     found
 }
 
-pub(crate) enum Condition {
+enum Condition {
     Equals(Expr),
     OneOf(Vec<Expr>),
 }
 
 /// The condition that `conjunct` puts on a part of the key.
-pub(crate) fn key_condition(
+fn key_condition(
     conjunct: &ast::Expr,
     column_part: &impl Fn(&ast::Expr) -> Option<usize>,
 ) -> Option<(usize, Condition)> {
@@ -181,17 +181,13 @@ pub(crate) fn key_condition(
     }
 }
 
-pub(crate) fn constant(ast: &ast::Expr) -> Option<Expr> {
+fn constant(ast: &ast::Expr) -> Option<Expr> {
     compile(ast, &ColumnScope::None)
         .ok()
         .filter(|constant| !constant.is_volatile())
 }
 
-pub(crate) fn column_index(
-    ast: &ast::Expr,
-    table: &TableDef,
-    alias: Option<&str>,
-) -> Option<usize> {
+fn column_index(ast: &ast::Expr, table: &TableDef, alias: Option<&str>) -> Option<usize> {
     let names: Vec<String> = match ast {
         ast::Expr::Nested(inner) => return column_index(inner, table, alias),
         ast::Expr::Identifier(name) => vec![crate::fold(name)],
@@ -251,6 +247,11 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
         (D::DateTime, Value::Timestamp(micros) | Value::DateTime(micros)) => {
             KeyPart::Equals(Value::DateTime(micros))
         }
+        (D::Timestamp | D::DateTime, Value::Date(days)) => i64::from(days)
+            .checked_mul(time::DAY_MICROS)
+            .map_or(KeyPart::Unsure, |micros| {
+                equal_key(Value::Timestamp(micros), data_type)
+            }),
         (D::Timestamp | D::DateTime | D::Date | D::Time, Value::Text(text)) => {
             sure(time_key(&text, data_type))
         }

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use kalam_link_core::{SeqId, UserId, Value};
-use kalam_model::TableDef;
+use kalam_model::{Allowed, Restriction, TableDef};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -15,6 +15,7 @@ use crate::eval::effort::Effort;
 use crate::expr::settle::Settle;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, Typed, compile};
 use crate::point_filter::{KeyPart, equal_key};
+use crate::restrictions::restrictions;
 
 /// A row filter with the values of its parameters and of CURRENT_USER() in it.
 #[derive(Clone, Debug)]
@@ -43,6 +44,7 @@ impl Predicate {
         let settle = Settle {
             params,
             user,
+            now: None,
             ast: filter,
         };
         let root = settle.filter(compiled.root)?;
@@ -68,6 +70,20 @@ impl Predicate {
                 let context = Context::without_statement(&effort);
                 Ok(root.truth(&RowValues::new(row, seq), context)? == Some(true))
             }
+        }
+    }
+
+    /// What the filter says about single columns of the table that it was bound to.
+    #[must_use]
+    pub fn restrictions(&self, table: &TableDef) -> Vec<Restriction> {
+        match &self.0 {
+            Filter::Equal { .. } => {
+                Vec::from_iter(self.equality(table).map(|(column, value)| Restriction {
+                    column,
+                    allowed: Allowed::only(value),
+                }))
+            }
+            Filter::Any(root) => restrictions(root, table),
         }
     }
 

@@ -6,6 +6,7 @@ use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};
 use sqlparser::ast;
 
+use crate::index::IndexStatement;
 use crate::storage::StorageStatement;
 use crate::subscribe::Subscription;
 
@@ -94,6 +95,7 @@ pub enum Statement {
         table: TableRef,
     },
 
+    Index(IndexStatement),
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),
 

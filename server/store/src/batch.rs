@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
-use crate::db::{FORMAT_VERSION, Family, Inner, Reader, Visit};
+use crate::db::{FORMAT_VERSION, FORMAT_WITHOUT_INDEXES, Family, Inner, Reader, Visit};
 use crate::error::Error;
 use crate::{meta, wal};
 
@@ -169,9 +169,21 @@ impl Batch {
     }
 
     /// From this commit on, servers that know no segments refuse the folder (I11).
-    pub fn use_cold_tier(&mut self) {
+    pub fn use_cold_tier(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITHOUT_INDEXES)
+    }
+
+    /// The same for servers that know no indexes: their writes would leave rows out of them.
+    pub fn use_indexes(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_VERSION)
+    }
+
+    fn raise_format(&mut self, version: u32) -> Result<(), Error> {
         self.inner.may_have_segments.store(true, Ordering::Release);
-        meta::put_format_version(self, FORMAT_VERSION);
+        if meta::format_version(self)? < Some(version) {
+            meta::put_format_version(self, version);
+        }
+        Ok(())
     }
 
     /// Writes everything at once. An empty batch writes nothing.

@@ -15,6 +15,8 @@ const PAGE_KEYS: u64 = 50_000;
 /// Which slices are looked for, and what is counted in them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Having {
+    /// Live rows, hot or cold. Their keys are counted, which tell no seq.
+    Keys,
     HotRows,
     Segments,
     DeadRows,
@@ -44,6 +46,7 @@ impl Census {
     #[must_use]
     pub fn new(table: TableNumber, having: Having) -> Self {
         let (family, space) = match having {
+            Having::Keys => (Family::Keys, Vec::new()),
             Having::HotRows => (Family::Rows, Vec::new()),
             Having::Segments => (Family::Meta, SEGMENTS.key(&Whole)),
             Having::DeadRows => (Family::Meta, DEAD.key(&Whole)),

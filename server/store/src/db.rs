@@ -25,9 +25,12 @@ use crate::wal::{self, Damage};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. Rises when an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 2;
+pub(crate) const FORMAT_VERSION: u32 = 3;
 
-/// A folder has this version, and older servers open it, until it gets its first segment or storage.
+/// A folder with segments or storages has this version until it gets its first index.
+pub(crate) const FORMAT_WITHOUT_INDEXES: u32 = 2;
+
+/// A folder has this version, and older servers open it, until it gets its first segment, storage or index.
 const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 
 /// A column family: one kind of record of all tables.
@@ -35,7 +38,7 @@ const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 pub enum Family {
     /// Live rows in commit order.
     Rows,
-    /// Where the row of a primary key is.
+    /// Where the row of a primary key is, and the entries of indexes.
     Keys,
     /// What was deleted.
     Tombstones,
@@ -126,7 +129,7 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 
 /// Something that keys can be read from: a [`Batch`] or a [`Snapshot`].
 pub trait Reader {
-    /// False as long as the database has never used the cold tier.
+    /// False as long as the database has the format without segments.
     fn may_have_segments(&self) -> bool;
 
     /// The value of one key.

@@ -22,6 +22,7 @@ use crate::{hot, meta, requests, row_codec, stream};
 
 mod cold;
 mod commands;
+mod indexes;
 
 type Lines = BTreeMap<String, Vec<u8>>;
 
@@ -122,6 +123,16 @@ fn versions() -> (TableDef, TableDef) {
     });
     second.options.ttl_seconds = Some(30);
     (first, second)
+}
+
+fn check_commands(file: &str, commands: &[(&str, kalam_model::Command)]) {
+    let written = commands
+        .iter()
+        .map(|(name, command)| ((*name).to_owned(), command.encode()));
+    let lines = committed(file, &written.collect());
+    for (name, command) in commands {
+        check_record(&lines, name, command);
+    }
 }
 
 #[test]

@@ -80,20 +80,13 @@ impl KeyRange {
         }
     }
 
-    /// Whether it leaves nothing out.
-    #[must_use]
-    pub fn is_whole(&self) -> bool {
-        self.from.is_empty() && self.to.is_none()
-    }
-
-    /// First key, and the key after the last one, as they are stored.
-    fn of_slice(&self, slice: &Slice) -> (Vec<u8>, Vec<u8>) {
-        let from = key::joined(slice.prefix(), &self.from);
+    /// First key, and the key after the last one, where all begin with `prefix`.
+    pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let to = match &self.to {
-            Some(to) => key::joined(slice.prefix(), to),
-            None => key::prefix_end(slice.prefix()),
+            Some(to) => key::joined(prefix, to),
+            None => key::prefix_end(prefix),
         };
-        (from, to)
+        (key::joined(prefix, &self.from), to)
     }
 
     fn raise(&mut self, from: Vec<u8>) {
@@ -109,29 +102,6 @@ impl KeyRange {
     }
 }
 
-/// Where the rows of the keys of a range are, in key order; `None` if they are more than `limit`.
-pub fn seqs_of_keys(
-    reader: &impl Reader,
-    slice: &Slice,
-    range: &KeyRange,
-    limit: usize,
-) -> Result<Option<Vec<SeqId>>, Error> {
-    let (from, to) = range.of_slice(slice);
-    let mut seqs = Vec::new();
-    if from >= to {
-        return Ok(Some(seqs));
-    }
-    reader.scan(Family::Keys, &from..&to, &mut |_, value| {
-        seqs.push(decode_seq(value)?);
-        Ok(if seqs.len() > limit {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        })
-    })?;
-    Ok((seqs.len() <= limit).then_some(seqs))
-}
-
 /// Keys of a range whose rows have one of these seqs, at most `limit`, in order.
 pub fn keys_of_seqs(
     reader: &impl Reader,
@@ -140,7 +110,7 @@ pub fn keys_of_seqs(
     seqs: SeqRange,
     limit: usize,
 ) -> Result<Vec<(RowKey, SeqId)>, Error> {
-    let (from, to) = range.of_slice(slice);
+    let (from, to) = range.under(slice.prefix());
     let mut found = Vec::new();
     reader.scan(Family::Keys, &from..&to, &mut |key, value| {
         let seq = decode_seq(value)?;
@@ -309,10 +279,20 @@ pub fn drop_table(batch: &mut Batch, table: TableNumber) -> Result<(), Error> {
         Family::Tombstones,
         Family::Stream,
     ] {
-        let mut slots = Slots::new(family, table);
-        while let Some(slot) = slots.next(batch)? {
-            batch.delete_range(family, key::prefix_range(&key::table_prefix(slot, table)));
-        }
+        drop_number(batch, family, table)?;
+    }
+    Ok(())
+}
+
+/// Removes all keys of a family that carry the number.
+pub(crate) fn drop_number(
+    batch: &mut Batch,
+    family: Family,
+    table: TableNumber,
+) -> Result<(), Error> {
+    let mut slots = Slots::new(family, table);
+    while let Some(slot) = slots.next(batch)? {
+        batch.delete_range(family, key::prefix_range(&key::table_prefix(slot, table)));
     }
     Ok(())
 }
@@ -505,14 +485,17 @@ impl Scan {
     }
 }
 
-/// Where the rows of a slice are, in the order of their keys, read as far as asked for.
-pub struct KeyScan(Walk);
+/// The seqs that keys or index entries lead to, in their order, read as far as asked for.
+pub(crate) struct KeyScan(Walk);
 
 impl KeyScan {
-    #[must_use]
-    pub fn new(snapshot: &Snapshot, slice: &Slice, range: &KeyRange, direction: Direction) -> Self {
-        let bounds = range.of_slice(slice);
-        Self(Walk::new(snapshot, Family::Keys, bounds, direction))
+    pub fn new(snapshot: &Snapshot, prefix: &[u8], range: &KeyRange, direction: Direction) -> Self {
+        Self(Walk::new(
+            snapshot,
+            Family::Keys,
+            range.under(prefix),
+            direction,
+        ))
     }
 }
 
@@ -521,7 +504,7 @@ impl Iterator for KeyScan {
 
     fn next(&mut self) -> Option<Self::Item> {
         let entry = self.0.next().transpose()?;
-        Some(entry.and_then(|(_, value)| decode_seq(value)))
+        Some(entry.and_then(|(_, value)| Ok(split_seq(value)?.0)))
     }
 }
 
@@ -546,7 +529,7 @@ pub(crate) fn seq_bounds(slice: &Slice, seqs: impl RangeBounds<SeqId>) -> (Vec<u
     (from, to)
 }
 
-fn encode_seq(seq: SeqId) -> Vec<u8> {
+pub(crate) fn encode_seq(seq: SeqId) -> Vec<u8> {
     let mut value = Vec::with_capacity(1 + key::SEQ_BYTES);
     value.push(VERSION);
     value.extend_from_slice(&seq.0.to_be_bytes());
@@ -569,7 +552,7 @@ fn decode_tombstone(key: &[u8], value: &[u8]) -> Result<Tombstone, Error> {
     })
 }
 
-fn split_seq(value: &[u8]) -> Result<(SeqId, &[u8]), Error> {
+pub(crate) fn split_seq(value: &[u8]) -> Result<(SeqId, &[u8]), Error> {
     let (VERSION, rest) = value
         .split_first()
         .ok_or(EMPTY)

@@ -3,6 +3,7 @@
 //! ```text
 //! rows        slot | table | scope | seq                              -> row
 //! keys        slot | table | scope | primary key                      -> version | seq
+//!             slot | index | scope | values | primary key             -> version | seq | length of the primary key
 //! tombstones  slot | table | scope | delete seq                       -> version | old seq | primary key
 //! stream      slot | table | bucket width | bucket | scope | seq      -> row
 //! requests    slot | 1 | user | request id                            -> record
@@ -16,7 +17,9 @@
 use std::ops::Range;
 
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
-use kalam_model::{RowKey, Scope, SliceFolder, Slot, TableNumber, Timestamp, slot_of};
+use kalam_model::{
+    IndexColumn, IndexNumber, RowKey, Scope, SliceFolder, Slot, TableNumber, Timestamp, slot_of,
+};
 
 use crate::error::Error;
 
@@ -30,6 +33,9 @@ const END: u8 = 1;
 
 const SCOPE_SHARED: u8 = 0;
 const SCOPE_USER: u8 = 1;
+
+const INDEXED_VALUE: u8 = 1;
+const INDEXED_NULL: u8 = 2;
 
 const REQUEST_RECORD: u8 = 1;
 const REQUEST_TIME: u8 = 2;
@@ -82,6 +88,13 @@ impl Slice {
     #[must_use]
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
+    }
+
+    /// What its entries in an index begin with.
+    pub(crate) fn entries_prefix(&self, index: IndexNumber) -> Vec<u8> {
+        let mut prefix = table_prefix(self.slot, TableNumber(index.0));
+        prefix.extend_from_slice(self.scope_bytes());
+        prefix
     }
 
     /// The scope's part of the prefix.
@@ -304,6 +317,25 @@ pub(crate) fn push_value(bytes: &mut Vec<u8>, value: &Value) -> Option<()> {
         }
     }
     Some(())
+}
+
+/// A value of an index. NULL comes after all others. Numbers have their widest form, so that entries stay as they are when a
+/// column is widened.
+pub(crate) fn push_indexed(bytes: &mut Vec<u8>, value: &Value, column: IndexColumn) {
+    let start = bytes.len();
+    bytes.push(INDEXED_VALUE);
+    let pushed = match value {
+        Value::SmallInt(number) => push_value(bytes, &Value::BigInt((*number).into())),
+        Value::Int(number) => push_value(bytes, &Value::BigInt((*number).into())),
+        Value::Float(number) => push_value(bytes, &Value::Double((*number).into())),
+        other => push_value(bytes, other),
+    };
+    if pushed.is_none() {
+        bytes[start] = INDEXED_NULL;
+    }
+    if column.is_descending {
+        bytes[start..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
 }
 
 pub(crate) fn push_text(bytes: &mut Vec<u8>, text: &[u8]) {

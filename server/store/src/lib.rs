@@ -13,6 +13,7 @@ pub mod cold;
 mod db;
 mod error;
 pub mod hot;
+pub mod index;
 pub mod key;
 mod layout;
 pub mod meta;
@@ -32,13 +33,13 @@ mod testing;
 pub use batch::{Batch, Sync};
 pub use db::{Entry, Family, Reader, Store, StoreOptions, StoreStatistics, Visit};
 pub use error::Error;
-pub use hot::{Direction, KeyRange, KeyScan, Scan as HotScan, Tombstone};
+pub use hot::{Direction, KeyRange, Scan as HotScan, Tombstone};
 pub use key::Slice;
 pub use layout::{Layouts, widens};
 pub use row_codec::ColumnBuilders;
 pub use slice::{
-    Batches, Bounds, Columns, Filter, FilterError, Keys, Lookup, RowSearch, Rows, SliceReader,
-    Wanted,
+    Batches, Bounds, Columns, Filter, FilterError, Finder, FirstRows, LISTED_ROWS_MAX, Listed,
+    Lookup, Route, RowSearch, Rows, SliceReader, Via, Wanted,
 };
 pub use snapshot::Snapshot;
 pub use stream::Scan as StreamScan;

@@ -7,9 +7,9 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
-    AuditRecord, Begun, FileWork, GroupId, Namespace, NamespaceDef, Place, RecordError,
-    RefreshFamily, Segment, SliceFolder, StorageDef, TableDef, TableId, TableNumber, Timestamp,
-    UserRecord, ViewDef, record,
+    AuditRecord, Begun, FileWork, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef, Place,
+    RecordError, RefreshFamily, Scope, Segment, SliceFolder, StorageDef, TableDef, TableId,
+    TableNumber, Timestamp, UserRecord, ViewDef, record,
 };
 use kalam_segment::lease;
 use serde::de::DeserializeOwned;
@@ -72,8 +72,15 @@ pub const FOLDERS: Space<Place, SliceFolder> = Space::new(22, "folder");
 pub const REPLACED: Space<(Timestamp, SeqId), Replaced> = Space::new(23, "replaced file");
 /// What this database last wrote into the lease of each storage.
 pub const LEASES: Space<str, lease::Numbers> = Space::new(24, "lease");
+/// Indexes by table.
+pub const INDEXES: Space<(TableNumber, IndexNumber), IndexDef> = Space::new(25, "index");
+/// A group's own copies of them.
+pub const INDEX_COPIES: Space<(GroupId, TableNumber, IndexNumber), IndexDef> =
+    Space::new(26, "index copy");
+/// Slices whose indexes may have entries that count no more.
+pub const SWEEPS: Space<Slice, Sweep> = Space::new(27, "sweep");
 
-/// Name in [`COUNTERS`] of the next table number.
+/// Name in [`COUNTERS`] of the next number of a table or index.
 pub const TABLE_COUNTER: &str = "table";
 /// Name in [`COUNTERS`] of the next number of an audit record.
 pub const AUDIT_COUNTER: &str = "audit";
@@ -104,6 +111,14 @@ pub struct TableFloors {
     pub tombstones: SeqId,
     /// The table got its current schema here.
     pub schema: SeqId,
+}
+
+/// Writes up to `until` ended cold rows without knowing their values, and so left their entries behind.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sweep {
+    pub table: TableNumber,
+    pub scope: Scope,
+    pub until: SeqId,
 }
 
 /// The key says all; fields can be added.
@@ -352,6 +367,16 @@ impl MetaKey for TableNumber {
 }
 
 impl PrefixOf<(TableNumber, u32)> for TableNumber {}
+
+impl MetaKey for IndexNumber {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.0.push_to(bytes);
+    }
+}
+
+impl PrefixOf<(TableNumber, IndexNumber)> for TableNumber {}
+impl PrefixOf<(GroupId, TableNumber, IndexNumber)> for GroupId {}
+impl PrefixOf<(GroupId, TableNumber, IndexNumber)> for (GroupId, TableNumber) {}
 
 impl MetaKey for Timestamp {
     fn push_to(&self, bytes: &mut Vec<u8>) {

@@ -92,6 +92,25 @@ pub fn decode(layouts: &Layouts, bytes: &[u8]) -> Result<Row, Error> {
         .map(Row)
 }
 
+/// The same with NULL in all but these columns, which are in rising order.
+pub(crate) fn decode_partly(
+    layouts: &Layouts,
+    bytes: &[u8],
+    columns: &[usize],
+) -> Result<Row, Error> {
+    let (stored, width) = (
+        Stored::parse(layouts, bytes)?,
+        layouts.current().columns.len(),
+    );
+    let mut row = Vec::with_capacity(width);
+    for &column in columns {
+        row.resize_with(column, || Value::Null);
+        row.push(stored.value(layouts, column)?);
+    }
+    row.resize_with(width, || Value::Null);
+    Ok(Row(row))
+}
+
 /// Decodes some of the current columns, by position.
 pub fn decode_columns(
     layouts: &Layouts,

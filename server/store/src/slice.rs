@@ -5,8 +5,11 @@
 
 mod cold;
 mod decode;
+mod finder;
+mod first_rows;
 mod hot;
 mod lookup;
+mod path;
 mod scan;
 mod search;
 mod wanted;
@@ -14,12 +17,14 @@ mod wanted;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use kalam_model::{Row, RowKey, SeqId, SeqRange, TableKind, Timestamp};
+use kalam_model::{Row, RowKey, Segment, SeqId, SeqRange, TableKind, Timestamp};
 
+pub use finder::{Finder, LISTED_ROWS_MAX, Listed, Route, Via};
+pub use first_rows::FirstRows;
 pub use lookup::Lookup;
 pub use scan::{Batches, Rows};
 pub use search::RowSearch;
-pub use wanted::{Bounds, Columns, Filter, FilterError, Keys, Wanted};
+pub use wanted::{Bounds, Columns, Filter, FilterError, Wanted};
 
 use crate::error::Error;
 use crate::hot::{Direction, KeyRange, KeyScan, Tombstone};
@@ -31,6 +36,9 @@ use crate::{row_codec, stream};
 /// Rows of a segment that one part of a parallel scan reads, about.
 const PART_ROWS: u64 = 65_536;
 
+/// Hot rows that are searched for together. Their blocks stay in memory meanwhile, however large.
+const SEARCHED_AT_ONCE: usize = 64;
+
 /// Reads one slice.
 #[derive(Clone)]
 pub struct SliceReader {
@@ -39,6 +47,8 @@ pub struct SliceReader {
     slice: Slice,
     /// Of a STREAM table: rows below it have expired.
     stream_floor: Option<SeqId>,
+    /// What is read of rows that come one by one; `None` is all.
+    columns: Option<Arc<[usize]>>,
 }
 
 impl SliceReader {
@@ -52,6 +62,16 @@ impl SliceReader {
             slice,
             stream_floor: (table.kind == TableKind::Stream)
                 .then(|| stream::floor_of(&table.options, now)),
+            columns: None,
+        }
+    }
+
+    /// Gives rows in which all other columns are NULL. `columns` are in rising order.
+    #[must_use]
+    pub fn of_columns(self, columns: Arc<[usize]>) -> Self {
+        Self {
+            columns: Some(columns),
+            ..self
         }
     }
 
@@ -65,10 +85,23 @@ impl SliceReader {
         crate::hot::live_seq(&self.snapshot, &self.slice, key)
     }
 
-    /// The live versions of a range of keys, in the order of the keys.
-    #[must_use]
-    pub fn seqs_of(&self, keys: &KeyRange, direction: Direction) -> KeyScan {
-        KeyScan::new(&self.snapshot, &self.slice, keys, direction)
+    /// How many rows the slice has, if no more than `rows_max`. Of a STREAM table, which has no keys to count, it is not known.
+    pub fn few_rows(&self, rows_max: usize) -> Result<Option<usize>, Error> {
+        let keys = KeyScan::new(
+            &self.snapshot,
+            self.slice.prefix(),
+            &KeyRange::default(),
+            Direction::Forward,
+        );
+        let rows = keys
+            .take(rows_max + 1)
+            .try_fold(0, |rows, seq| seq.map(|_| rows + 1))?;
+        Ok((rows <= rows_max && self.stream_floor.is_none()).then_some(rows))
+    }
+
+    /// The segments that a scan of the range goes through.
+    pub fn segments(&self, seqs: SeqRange) -> Result<Vec<Segment>, Error> {
+        crate::cold::segments(&self.snapshot, &self.slice, seqs)
     }
 
     /// The first deletes after a seq.
@@ -82,36 +115,67 @@ impl SliceReader {
     }
 
     /// The rows of different seqs, as far as they live. Ask for many at once: a page of a segment is then decoded once.
-    pub async fn rows_at(&self, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, Error> {
-        let mut rows = self.hot_rows_at(seqs)?;
-        if self.stream_floor.is_none() && rows.iter().any(Option::is_none) {
-            let others = seqs
-                .iter()
-                .zip(&rows)
-                .filter(|(_, row)| row.is_none())
-                .map(|(seq, _)| *seq)
-                .collect();
-            let mut found = Box::pin(cold::rows_at(self, others, usize::MAX)).await?;
+    /// `None` if they have more than `bytes_max` bytes. Not for STREAM tables.
+    pub async fn rows_at(
+        &self,
+        seqs: &[SeqId],
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Option<Row>>>, Error> {
+        let (mut rows, mut others, mut bytes) = (Vec::with_capacity(seqs.len()), Vec::new(), 0);
+        for seqs in seqs.chunks(SEARCHED_AT_ONCE) {
+            for (seq, stored) in
+                seqs.iter()
+                    .zip(crate::hot::get_many(&self.snapshot, &self.slice, seqs)?)
+            {
+                match &stored {
+                    Some(stored) => bytes += stored.len(),
+                    None => others.push(*seq),
+                }
+                if bytes > bytes_max {
+                    return Ok(None);
+                }
+                rows.push(stored.map(|stored| self.decode(&stored)).transpose()?);
+            }
+        }
+        if !others.is_empty() {
+            let mut found = Box::pin(cold::rows_at(self, others, bytes_max - bytes)).await?;
+            bytes += found.values().map(Row::encoded_bytes).sum::<usize>();
             for (seq, row) in seqs.iter().zip(&mut rows) {
                 *row = row.take().or_else(|| found.remove(seq));
             }
         }
-        Ok(rows)
+        Ok((bytes <= bytes_max).then_some(rows))
     }
 
-    /// Whole rows, one by one.
+    /// Rows one by one.
     pub fn rows(&self, seqs: SeqRange, direction: Direction) -> Result<Rows, Error> {
-        Rows::new(self, seqs, direction)
+        self.rows_among(None, seqs, direction)
+    }
+
+    /// The same, but rows that are not listed may be left out.
+    pub fn rows_among(
+        &self,
+        listed: Option<&Listed>,
+        seqs: SeqRange,
+        direction: Direction,
+    ) -> Result<Rows, Error> {
+        Ok(Rows::new(self.batches(
+            self.wanted(),
+            listed,
+            seqs,
+            direction,
+        )?))
     }
 
     /// Some columns of the rows that pass a filter.
     pub fn batches(
         &self,
         wanted: Arc<Wanted>,
+        listed: Option<&Listed>,
         seqs: SeqRange,
         direction: Direction,
     ) -> Result<Batches, Error> {
-        Batches::new(self, wanted, seqs, direction)
+        Batches::new(self, wanted, listed, seqs, direction)
     }
 
     /// Ranges that can be read at the same time and together have every row of `seqs`, in order. Hot rows are cut into
@@ -122,7 +186,7 @@ impl SliceReader {
         seqs: SeqRange,
         hot_parts: u64,
     ) -> Result<Vec<SeqRange>, Error> {
-        let segments = crate::cold::segments(&self.snapshot, &self.slice, seqs)?;
+        let segments = self.segments(seqs)?;
         let mut parts = Vec::new();
         for segment in &segments {
             let count = if wanted.only_counts() {
@@ -144,22 +208,24 @@ impl SliceReader {
         Ok(parts)
     }
 
-    fn hot_rows_at(&self, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, Error> {
-        if self.stream_floor.is_some() {
-            return seqs.iter().map(|seq| self.hot_row(*seq)).collect();
+    /// What rows are made of: their columns, then `_seq`.
+    fn wanted(&self) -> Arc<Wanted> {
+        let table = self.layouts.current();
+        match &self.columns {
+            Some(columns) => Wanted::of_columns([&columns[..], &[table.columns.len()]].concat()),
+            None => Wanted::everything(table),
         }
-        let found = crate::hot::get_many(&self.snapshot, &self.slice, seqs)?.into_iter();
-        found
-            .map(|bytes| {
-                bytes
-                    .map(|bytes| row_codec::decode(&self.layouts, &bytes))
-                    .transpose()
-            })
-            .collect()
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Result<Row, Error> {
+        match &self.columns {
+            Some(columns) => row_codec::decode_partly(&self.layouts, bytes, columns),
+            None => row_codec::decode(&self.layouts, bytes),
+        }
     }
 
     fn hot_row(&self, seq: SeqId) -> Result<Option<Row>, Error> {
-        let decode = |bytes: &[u8]| row_codec::decode(&self.layouts, bytes);
+        let decode = |bytes: &[u8]| self.decode(bytes);
         match self.stream_floor {
             None => crate::hot::read(&self.snapshot, &self.slice, seq, decode),
             Some(floor) if seq < floor => Ok(None),

@@ -14,6 +14,11 @@ use crate::sql_logic::{SqlRecord, files};
 
 /// Forms that work.
 const SUPPORTED: &[&str] = &[
+    // Indexes.
+    "CREATE INDEX _ ON _ ( _ )",
+    "CREATE UNIQUE INDEX IF NOT EXISTS _ ON _ ( _ )",
+    "DROP INDEX IF EXISTS _",
+    "SHOW INDEXES FOR TABLE _",
     // Namespaces.
     "CREATE NAMESPACE _",
     "CREATE NAMESPACE IF NOT EXISTS _",
@@ -231,10 +236,6 @@ const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
 
 /// Forms of the language that are answered with `UNSUPPORTED`.
 const UNSUPPORTED: &[&str] = &[
-    "CREATE INDEX _ ON _ ( _ )",
-    "CREATE UNIQUE INDEX IF NOT EXISTS _ ON _ ( _ )",
-    "DROP INDEX IF EXISTS _",
-    "SHOW INDEXES FOR TABLE _",
     "CREATE API KEY _ FOR _ EXPIRES _",
     "DROP API KEY _",
     "SHOW API KEYS",

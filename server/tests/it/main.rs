@@ -12,6 +12,7 @@ mod generator;
 mod harness;
 mod hostile;
 mod http;
+mod indexes;
 mod isolation;
 mod scale;
 mod sql_logic;

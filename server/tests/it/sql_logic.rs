@@ -45,6 +45,8 @@ pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Hot,
+    /// Hot, and the planner answers every query that does not name its rows by key.
+    Planned,
     Flushed,
     /// Flushed after every other INSERT only, so that updates and deletes meet both kinds and leave dead rows behind.
     Mixed,
@@ -71,8 +73,14 @@ async fn i14_sql_behaves_the_same_over_compacted_segments() {
     check(Mode::Compacted).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sql_behaves_the_same_through_the_planner() {
+    check(Mode::Planned).await;
+}
+
 async fn check(mode: Mode) {
-    let node = Arc::new(TestNode::start().await);
+    let setting = (mode == Mode::Planned).then_some(("KALAMDB_LIMITS_DIRECT_ROWS_MAX", "0"));
+    let node = Arc::new(TestNode::start_with(setting.as_slice()).await);
     let mut failures = Vec::new();
     for (path, records) in files() {
         let namespace = namespace_of(&path);
@@ -126,7 +134,7 @@ async fn run_file(
         inserts += u32::from(is_insert);
         let afterwards = match mode {
             _ if !matches!(record, Record::Statement { .. } | Record::Query { .. }) => None,
-            Mode::Hot => None,
+            Mode::Hot | Mode::Planned => None,
             Mode::Flushed => Some("STORAGE FLUSH ALL"),
             Mode::Mixed => (is_insert && inserts % 2 == 1).then_some("STORAGE FLUSH ALL"),
             Mode::Compacted => Some("STORAGE FLUSH ALL; STORAGE COMPACT ALL"),

@@ -11,6 +11,7 @@ use super::{
     spread_range,
 };
 use crate::bench::Failure;
+use crate::bench::everyday::Everyday;
 use crate::bench::marker::TEXT;
 
 const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
@@ -75,6 +76,7 @@ impl Postgres {
             Work::Insert(_) => vec![insert("messages")],
             Work::Get => vec!["SELECT * FROM big WHERE id = $1".to_owned()],
             Work::Page => vec![PAGE_OF.to_owned()],
+            Work::Everyday(query) => vec![query.sql.to_owned()],
             Work::Update => vec!["UPDATE big SET body = $2 WHERE id = $1".to_owned()],
             Work::ComeAndGo => vec![insert("big"), "DELETE FROM big WHERE id = $1".to_owned()],
             Work::UpdateRange => {
@@ -129,12 +131,32 @@ impl Postgres {
 
     pub async fn page(&self, conversation: u64) -> Result<Vec<String>, Failure> {
         let worker = self.worker(Work::Page, 0).await?;
-        let rows = worker.page(i64::try_from(conversation)?).await?;
-        Ok(rows
-            .iter()
-            .map(|row| row.get::<_, i64>(0).to_string())
-            .collect())
+        Ok(ids(&worker.read(Some(conversation), PAGE).await?))
     }
+
+    pub async fn set_up(
+        &self,
+        query: &'static Everyday,
+        rows: u64,
+    ) -> Result<Vec<String>, Failure> {
+        let client = self.worker(Work::Get, rows).await?.client;
+        for sql in query.setup(rows) {
+            client.batch_execute(&sql).await?;
+        }
+        client
+            .batch_execute(&format!("VACUUM ANALYZE {}", query.reads))
+            .await?;
+        let worker = self.worker(Work::Everyday(query), rows).await?;
+        Ok(ids(&worker
+            .read(query.parameter(0, rows), query.rows)
+            .await?))
+    }
+}
+
+fn ids(rows: &[Row]) -> Vec<String> {
+    rows.iter()
+        .map(|row| row.get::<_, i64>(0).to_string())
+        .collect()
 }
 
 async fn connect(config: &str) -> Result<Client, Failure> {
@@ -166,15 +188,14 @@ impl PostgresWorker {
                 self.client.query_one(&self.prepared[0], &[&key]).await?;
                 Ok(())
             }
-            Work::Page => {
-                let conversation = spread(n, conversations(rows));
-                let found = self.page(i64::try_from(conversation)?).await?.len();
-                if found as u64 == PAGE {
-                    Ok(())
-                } else {
-                    Err(format!("conversation {conversation} has {found} rows").into())
-                }
-            }
+            Work::Page => self
+                .read(Some(spread(n, conversations(rows))), PAGE)
+                .await
+                .map(drop),
+            Work::Everyday(query) => self
+                .read(query.parameter(n, rows), query.rows)
+                .await
+                .map(drop),
             Work::Update => {
                 let text = format!("{TEXT} {n}");
                 self.execute(0, &[&key, &text]).await
@@ -192,11 +213,20 @@ impl PostgresWorker {
         }
     }
 
-    async fn page(&self, conversation: i64) -> Result<Vec<Row>, Failure> {
-        Ok(self
+    async fn read(&self, parameter: Option<u64>, expected: u64) -> Result<Vec<Row>, Failure> {
+        let parameter = parameter.map(i64::try_from).transpose()?;
+        let parameter = parameter
+            .as_ref()
+            .map(|number| number as &(dyn ToSql + Sync));
+        let rows = self
             .client
-            .query(&self.prepared[0], &[&conversation])
-            .await?)
+            .query(&self.prepared[0], parameter.as_slice())
+            .await?;
+        if rows.len() as u64 == expected {
+            Ok(rows)
+        } else {
+            Err(format!("an answer has {} rows instead of {expected}", rows.len()).into())
+        }
     }
 
     async fn insert(&self, id: u64) -> Result<(), Failure> {

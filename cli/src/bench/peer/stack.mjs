@@ -89,18 +89,38 @@ async function fill({ rows, conversations, body }) {
   return { node: process.pid, backend: found[0].pid };
 }
 
+// Queries and tables whose SQL is the same for all. `kalam bench stack-script` writes them in.
+const everyday = [];
+const everydayOf = (name) => everyday.find(({ scenario }) => scenario === name);
+
+async function setUp({ tables, fill, reads }, { last, groups }) {
+  const rows = fill
+    .replace("{first}", 0)
+    .replace("{last}", BigInt(last))
+    .replaceAll("{groups}", BigInt(groups));
+  for (const text of [...tables, rows, `VACUUM ANALYZE ${reads}`])
+    await relaxed.query(text);
+  return {};
+}
+
 // Sockets by the conversation that they read, and those that read everything.
 const everything = "everything";
 const subscribers = new Map();
 
 // What a request asks for. The last part of a path may be an id.
 async function answer(method, url, body) {
-  const [, table, id] = url.pathname.split("/");
+  const [, table, id, ...values] = url.pathname.split("/");
   switch (`${method} ${table}`) {
     case "GET health":
       return {};
     case "POST fill":
       return fill(body);
+    case "POST everyday":
+      return setUp(everydayOf(id), body);
+    case "GET everyday": {
+      const statement = { name: id, text: everydayOf(id).sql };
+      return (await run(relaxed, statement, values)).rows;
+    }
     case "POST messages": {
       const db =
         url.searchParams.get("durability") === "sync" ? durable : relaxed;

@@ -10,10 +10,16 @@ use super::{
 };
 use crate::bench::Failure;
 use crate::bench::client::Client;
+use crate::bench::everyday::{self, Everyday};
 use crate::bench::marker::{TEXT, count};
 
 /// The server's program, to be run by Node.
-pub const SCRIPT: &str = include_str!("stack.mjs");
+pub fn script() -> String {
+    include_str!("stack.mjs").replace(
+        "const everyday = []",
+        &format!("const everyday = {:#}", json!(everyday::ALL)),
+    )
+}
 
 /// A script that answers.
 pub struct Stack {
@@ -61,9 +67,25 @@ impl Stack {
     }
 
     pub async fn page(&self, conversation: u64) -> Result<Vec<String>, Failure> {
+        self.ids(&format!("/chat/{conversation}")).await
+    }
+
+    pub async fn set_up(&self, query: &Everyday, rows: u64) -> Result<Vec<String>, Failure> {
+        let (path, groups) = (path_of(query, 0, rows), query.groups(rows));
+        let size = json!({"groups": groups, "last": groups * PAGE - 1});
+        call(
+            &mut Client::connect(self.port).await?,
+            "POST",
+            &path,
+            size.to_string().into(),
+        )
+        .await?;
+        self.ids(&path).await
+    }
+
+    async fn ids(&self, path: &str) -> Result<Vec<String>, Failure> {
         let mut client = Client::connect(self.port).await?;
-        let path = format!("/chat/{conversation}");
-        let answer = call(&mut client, "GET", &path, Bytes::new()).await?;
+        let answer = call(&mut client, "GET", path, Bytes::new()).await?;
         let rows: Vec<Json> = serde_json::from_slice(&answer)?;
         let ids = rows.iter().filter_map(|row| row["id"].as_str());
         Ok(ids.map(str::to_owned).collect())
@@ -86,6 +108,15 @@ impl Stack {
         .await?;
         Ok(())
     }
+}
+
+fn path_of(query: &Everyday, n: u64, rows: u64) -> String {
+    let parameter = query.parameter(n, rows).map(|number| format!("/{number}"));
+    format!(
+        "/everyday/{}{}",
+        query.scenario,
+        parameter.unwrap_or_default()
+    )
 }
 
 async fn call(
@@ -142,6 +173,7 @@ impl StackWorker {
                 let conversation = spread(n, conversations(rows));
                 ("GET", format!("/chat/{conversation}"), Bytes::new())
             }
+            Work::Everyday(query) => ("GET", path_of(query, n, rows), Bytes::new()),
             Work::Update => {
                 let body = json!({"body": format!("{TEXT} {n}")}).to_string();
                 ("PATCH", format!("/big/{}", spread(n, rows)), body.into())
@@ -161,6 +193,7 @@ impl StackWorker {
         let is_right = match work {
             Work::Get => count(&answer, br#""id":"#) == 1,
             Work::Page => count(&answer, br#""id":"#) as u64 == PAGE,
+            Work::Everyday(query) => count(&answer, br#""id":"#) as u64 == query.rows,
             _ => answer == format!(r#"{{"changed":{}}}"#, work.changes()),
         };
         if is_right {

@@ -6,6 +6,7 @@ use kalam_model::{
 use kalam_store::{Batch, meta};
 
 use super::{Applier, Refusal};
+use crate::catalog::Table;
 
 impl Applier {
     pub(super) fn create_namespace(
@@ -100,7 +101,9 @@ impl Applier {
         table: TableDef,
     ) -> Result<Applied, Refusal> {
         let stored = self.stored_table(&table.id, table.number)?;
-        if stored + 1 != table.schema_version {
+        if stored.def.schema_version + 1 != table.schema_version
+            || !stored.indexes.iter().all(|index| index.fits(&table))
+        {
             return Err(Rejection::Stale.into());
         }
         store_table(batch, &table);
@@ -117,6 +120,7 @@ impl Applier {
         self.stored_table(id, number)?;
         meta::TABLES.delete(batch, id);
         meta::TABLE_HISTORY.delete_under(batch, &number)?;
+        meta::INDEXES.delete_under(batch, &number)?;
         self.change_catalog().remove_table(id);
         Ok(Applied::Done)
     }
@@ -162,12 +166,12 @@ impl Applier {
             .ok_or_else(|| missing(name))
     }
 
-    /// Version of the table with that name, if it is still the table with that number.
-    fn stored_table(&self, id: &TableId, number: TableNumber) -> Result<u32, Rejection> {
+    /// The table with that name, if it is still the table with that number.
+    fn stored_table(&self, id: &TableId, number: TableNumber) -> Result<&Table, Rejection> {
         self.catalog
             .table(id)
             .filter(|table| table.def.number == number)
-            .map(|table| table.def.schema_version)
+            .map(AsRef::as_ref)
             .ok_or_else(|| missing(id))
     }
 }

@@ -47,6 +47,17 @@ fn differences(applier: &Applier) -> Vec<Command> {
         commands.extend(newer.map(|version| Command::PutSchema {
             table: (**version).clone(),
         }));
+        let indexes: Vec<_> = table
+            .indexes
+            .iter()
+            .map(|index| (**index).clone())
+            .collect();
+        if indexes != applier.indexes_of(table.def.number) {
+            commands.push(Command::PutIndexes {
+                table: table.def.number,
+                indexes,
+            });
+        }
     }
     let wanted = applier
         .catalog

@@ -34,6 +34,7 @@ impl Applier {
         if is_taken || seqs.last > self.last_seq || !keeps_the_order(batch, &slice, seqs)? {
             return Err(Rejection::Stale.into());
         }
+        batch.use_cold_tier()?;
         self.abandon_segments(batch, |other| *other == slice)?;
         self.last_seq = SeqId(self.last_seq.0 + 1);
         let begun = Begun {
@@ -41,7 +42,6 @@ impl Applier {
             seqs,
             folder,
         };
-        batch.use_cold_tier();
         meta::FOLDERS.put(batch, &begun.folder.place, &begun.folder);
         meta::BEGUN.put(batch, &slice, &begun);
         self.begun.insert(slice, begun.clone());
@@ -189,7 +189,7 @@ pub(super) fn put_storage(batch: &mut Batch, storage: &StorageDef) -> Result<App
     if storage.revision != stored + 1 {
         return Err(Rejection::Stale.into());
     }
-    batch.use_cold_tier();
+    batch.use_cold_tier()?;
     meta::STORAGES.put(batch, &storage.id, storage);
     Ok(Applied::Done)
 }

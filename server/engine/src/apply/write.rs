@@ -9,15 +9,18 @@ use kalam_model::{
     WriteOutcome,
 };
 use kalam_store::key::KEY_BYTES_MAX;
+use kalam_store::meta::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_codec, stream};
 
+use super::index::IndexWriter;
 use super::{Applier, Refusal};
 
 /// A table as one write sees it.
 struct Target<'a> {
     layouts: &'a Layouts,
     number: TableNumber,
-    slice: Slice,
+    slice: &'a Slice,
+    indexes: IndexWriter<'a>,
     /// Whether subscribers are to learn of its changes. What apply writes does not depend on it (I2).
     watched: bool,
     /// The segment of the slice that is being made.
@@ -96,12 +99,14 @@ impl Applier {
             ..
         } = write;
         let slice = Slice::new(table, &scope);
+        let indexes = self.indexes.get(&table).map_or(&[][..], Vec::as_slice);
         let mut target = Target {
             layouts,
             number: table,
             watched: self.watched.contains(&table),
             begun: self.begun.get(&slice),
-            slice,
+            slice: &slice,
+            indexes: IndexWriter::new(layouts.current(), indexes, &slice, first),
             omits_old_rows,
             touched: BTreeMap::new(),
             gained: 0,
@@ -117,6 +122,20 @@ impl Applier {
             }
             next.0 += 1;
         }
+        target.indexes.check(batch)?;
+        if target.indexes.needs_sweep {
+            let (scope, until) = (scope.clone(), next);
+            SWEEPS.put(
+                batch,
+                &slice,
+                &Sweep {
+                    table,
+                    scope,
+                    until,
+                },
+            );
+            self.effects.has_index_work = true;
+        }
         let folder = |Segment { place, .. }| SliceFolder {
             table,
             scope: scope.clone(),
@@ -127,7 +146,7 @@ impl Applier {
             .extend(target.touched.into_values().map(folder));
         aftermath
             .untold
-            .extend(target.has_untold.then_some(target.slice));
+            .extend(target.has_untold.then(|| slice.clone()));
         if target.gained > 0 && layouts.current().options.flush_policy.is_some() {
             self.effects.grown.push(((table, scope), target.gained));
         }
@@ -207,20 +226,26 @@ fn apply_mutation(
 impl Target<'_> {
     fn append(&self, batch: &mut Batch, row: &Row, seq: SeqId) -> Result<(), Refusal> {
         let bytes = self.encode(row)?;
-        stream::append(batch, &self.slice, self.ttl_seconds(), seq, bytes);
+        stream::append(batch, self.slice, self.ttl_seconds(), seq, bytes);
         Ok(())
     }
 
     /// One live version per key (I5): of two inserts of a key in one commit, the later one finds the earlier.
-    fn insert(&self, batch: &mut Batch, row: &Row, seq: SeqId, index: u64) -> Result<(), Refusal> {
+    fn insert(
+        &mut self,
+        batch: &mut Batch,
+        row: &Row,
+        seq: SeqId,
+        index: u64,
+    ) -> Result<(), Refusal> {
         let (table, mutation) = (self.number, index);
         let key = self.key(row)?;
         if key.0.len() > KEY_BYTES_MAX {
             return Err(Rejection::KeyTooLong { table, mutation }.into());
         }
         let bytes = self.encode(row)?;
-        if hot::insert_new(batch, &self.slice, seq, &key, bytes)? {
-            Ok(())
+        if hot::insert_new(batch, self.slice, seq, &key, bytes)? {
+            self.indexes.add(batch, &key, seq, row)
         } else {
             Err(Rejection::DuplicateKey { table, mutation }.into())
         }
@@ -238,14 +263,15 @@ impl Target<'_> {
         let key = self.key(&row)?;
         self.require_live(batch, &key, old_seq)?;
         let bytes = self.encode(&row)?;
-        let old = if self.watched || batch.may_have_segments() {
-            let stored = hot::get(batch, &self.slice, old_seq)?;
+        let old = if self.needs_old_rows() || batch.may_have_segments() {
+            let stored = hot::get(batch, self.slice, old_seq)?;
             self.gained += u64::from(stored.is_none());
-            self.end_version(batch, old_seq, stored, carried)?
+            self.end_version(batch, &key, old_seq, stored, carried)?
         } else {
             None
         };
-        hot::replace(batch, &self.slice, old_seq, seq, &key, bytes);
+        hot::replace(batch, self.slice, old_seq, seq, &key, bytes);
+        self.indexes.add(batch, &key, seq, &row)?;
         Ok(old.map(|old| ChangeKind::Update {
             old_seq,
             old,
@@ -262,7 +288,7 @@ impl Target<'_> {
         key: Option<RowKey>,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, Refusal> {
-        let stored = hot::get(batch, &self.slice, old_seq)?;
+        let stored = hot::get(batch, self.slice, old_seq)?;
         let key = match &stored {
             Some(stored) => {
                 row_codec::key_of(self.layouts, stored)?.ok_or_else(|| self.malformed())?
@@ -273,44 +299,53 @@ impl Target<'_> {
                 key
             }
         };
-        let old = self.end_version(batch, old_seq, stored, carried)?;
-        hot::remove(batch, &self.slice, old_seq, seq, &key);
+        let old = self.end_version(batch, &key, old_seq, stored, carried)?;
+        hot::remove(batch, self.slice, old_seq, seq, &key);
         Ok(old.map(|old| ChangeKind::Delete { old_seq, old }))
     }
 
     fn require_live(&self, batch: &Batch, key: &RowKey, seq: SeqId) -> Result<(), Refusal> {
-        if hot::live_seq(batch, &self.slice, key)? == Some(seq) {
+        if hot::live_seq(batch, self.slice, key)? == Some(seq) {
             Ok(())
         } else {
             Err(Rejection::Stale.into())
         }
     }
 
-    /// Marks a live version as dead in the segment that has it and in the one that will (I14). Gives its row if subscribers
-    /// are to be told: the `stored` one if it is hot, else the one that the command has `carried`.
+    const fn needs_old_rows(&self) -> bool {
+        self.watched || self.indexes.has_indexes()
+    }
+
+    /// Takes a live version out of the indexes, and marks it as dead in the segment that has it and in the one that will (I14).
+    /// Gives its row if subscribers are to be told: the `stored` one if it is hot, else the one that the command has `carried`.
     fn end_version(
         &mut self,
         batch: &mut Batch,
+        key: &RowKey,
         seq: SeqId,
         stored: Option<Vec<u8>>,
         carried: Option<Row>,
     ) -> Result<Option<Row>, Refusal> {
         if let Some(begun) = self.begun.filter(|begun| begun.seqs.contains(seq)) {
-            cold::mark_dead(batch, &self.slice, begun.name, seq);
+            cold::mark_dead(batch, self.slice, begun.name, seq);
         }
-        if let Some(stored) = stored {
-            return Ok(self
-                .watched
+        let old = match stored {
+            Some(stored) => self
+                .needs_old_rows()
                 .then(|| row_codec::decode(self.layouts, &stored))
-                .transpose()?);
-        }
-        if carried.is_none() && !self.omits_old_rows {
-            return Err(Rejection::Stale.into());
-        }
-        let name = self.segment_of(batch, seq)?;
-        cold::mark_dead(batch, &self.slice, name, seq);
-        self.has_untold |= self.watched && carried.is_none();
-        Ok(carried.filter(|_| self.watched))
+                .transpose()?,
+            None if carried.is_none() && !self.omits_old_rows => {
+                return Err(Rejection::Stale.into());
+            }
+            None => {
+                let name = self.segment_of(batch, seq)?;
+                cold::mark_dead(batch, self.slice, name, seq);
+                carried
+            }
+        };
+        self.indexes.remove(batch, key, old.as_ref());
+        self.has_untold |= self.watched && old.is_none();
+        Ok(old.filter(|_| self.watched))
     }
 
     fn segment_of(&mut self, batch: &Batch, seq: SeqId) -> Result<SeqId, Refusal> {
@@ -319,7 +354,7 @@ impl Target<'_> {
         {
             return Ok(known.name);
         }
-        let segment = cold::segments(batch, &self.slice, SeqRange::new(seq, seq))?
+        let segment = cold::segments(batch, self.slice, SeqRange::new(seq, seq))?
             .pop()
             .ok_or(Rejection::Stale)?;
         Ok(self
@@ -336,10 +371,10 @@ impl Target<'_> {
         old_seq: SeqId,
         seq: SeqId,
     ) -> Result<Option<ChangeKind>, Refusal> {
-        let stored = stream::take(batch, &self.slice, self.layouts.ttls(), old_seq)?;
+        let stored = stream::take(batch, self.slice, self.layouts.ttls(), old_seq)?;
         let stored = stored.ok_or(Rejection::Stale)?;
         let key = row_codec::key_of(self.layouts, &stored)?.unwrap_or_default();
-        hot::bury(batch, &self.slice, old_seq, seq, &key);
+        hot::bury(batch, self.slice, old_seq, seq, &key);
         self.removed(old_seq, &stored)
     }
 

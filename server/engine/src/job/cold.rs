@@ -77,7 +77,7 @@ impl ColdTier {
     }
 
     #[must_use]
-    pub fn jobs(&self) -> &Jobs {
+    pub fn jobs(&self) -> &Arc<Jobs> {
         &self.jobs
     }
 

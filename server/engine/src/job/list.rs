@@ -17,6 +17,8 @@ pub enum JobKind {
     Flush,
     Compact,
     Check,
+    /// Builds an index, or removes entries that count no more.
+    Index,
 }
 
 impl JobKind {
@@ -26,6 +28,7 @@ impl JobKind {
             Self::Flush => "flush",
             Self::Compact => "compact",
             Self::Check => "check",
+            Self::Index => "index",
         }
     }
 
@@ -34,6 +37,7 @@ impl JobKind {
             Self::Flush => "FL",
             Self::Compact => "CO",
             Self::Check => "CK",
+            Self::Index => "IX",
         }
     }
 }
@@ -75,6 +79,8 @@ pub struct JobInfo {
     pub progress: f64,
     /// Rows that left RocksDB.
     pub flushed_rows: u64,
+    /// Index entries that were added or removed.
+    pub entries: u64,
     /// Files that were written or checked, and their bytes.
     pub files: u64,
     pub bytes: u64,
@@ -175,8 +181,31 @@ impl Jobs {
     }
 
     pub(super) fn add(&self, kind: JobKind, parameters: serde_json::Value) -> Result<Job, Error> {
-        let random = getrandom::u64().map_err(|_| Error::Random)?;
+        Self::push(&mut self.0.lock(), kind, parameters)
+    }
+
+    /// The job with these parameters, whoever asks for it first.
+    pub(super) fn find_or_add(
+        &self,
+        kind: JobKind,
+        parameters: serde_json::Value,
+    ) -> Result<Job, Error> {
         let mut jobs = self.0.lock();
+        match jobs
+            .iter()
+            .find(|job| job.read(|info| info.kind == kind && info.parameters == parameters))
+        {
+            Some(job) => Ok(job.clone()),
+            None => Self::push(&mut jobs, kind, parameters),
+        }
+    }
+
+    fn push(
+        jobs: &mut VecDeque<Job>,
+        kind: JobKind,
+        parameters: serde_json::Value,
+    ) -> Result<Job, Error> {
+        let random = getrandom::u64().map_err(|_| Error::Random)?;
         while jobs.len() >= JOBS_MAX
             && let Some(oldest_ended) = jobs.iter().position(Job::has_ended)
         {
@@ -189,6 +218,7 @@ impl Jobs {
             parameters,
             progress: 0.0,
             flushed_rows: 0,
+            entries: 0,
             files: 0,
             bytes: 0,
             damaged: BTreeMap::new(),
@@ -199,6 +229,16 @@ impl Jobs {
         }));
         jobs.push_back(job.clone());
         Ok(job)
+    }
+
+    /// The jobs of a kind that wait.
+    pub(super) fn queued(&self, kind: JobKind) -> Vec<Job> {
+        self.0
+            .lock()
+            .iter()
+            .filter(|job| job.read(|info| info.kind == kind && info.status == JobStatus::Queued))
+            .cloned()
+            .collect()
     }
 
     pub(super) fn fail_unfinished(&self, error: &Error) {

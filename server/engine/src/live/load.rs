@@ -3,7 +3,7 @@
 //! A load in seq order can go on from any row that was sent: everything after it is found by its seq. Of a load in another
 //! order the seqs are kept. So each goes on after its snapshot was given back.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, VecDeque, btree_map};
 use std::iter::Rev;
 use std::ops::Bound;
@@ -14,7 +14,10 @@ use std::task::{Context, Poll, Waker};
 use kalam_link_core::{ServerError, Value};
 use kalam_model::{GroupId, Row, RowKey, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
-use kalam_store::{Direction, Lookup, Slice, SliceReader, Snapshot, Tombstone, key, meta};
+use kalam_store::{
+    Direction, Finder, LISTED_ROWS_MAX, Listed, Lookup, Route, Slice, SliceReader, Snapshot,
+    Tombstone, key, meta,
+};
 
 use super::feed::Feed;
 use super::served::Reading;
@@ -26,6 +29,9 @@ const SCAN_ROWS_MAX: usize = 100_000;
 
 /// Rows after which a scan lets others go first: some milliseconds.
 const ROWS_PER_TURN: usize = 4_096;
+
+/// Rows that a window passes over along a key or index before it looks for its own in another way.
+const PASSED_OVER_MAX: usize = 8_192;
 
 /// Deletes of one step.
 const GONE_MAX: usize = 1_000;
@@ -158,9 +164,29 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
     )
 }
 
+/// Asks the keys and indexes of the snapshot: a feed may be older than an index.
+fn find<T>(
+    reader: &SliceReader,
+    feed: &Feed,
+    ask: impl FnOnce(Finder<'_>) -> Result<T, kalam_store::Error>,
+) -> Result<T, LoadError> {
+    let restrictions = feed
+        .predicate
+        .as_ref()
+        .map(|predicate| predicate.restrictions(&feed.table().def))
+        .unwrap_or_default();
+    Ok(ask(Finder {
+        reader,
+        indexes: &reader.indexes()?,
+        restrictions: &restrictions,
+    })?)
+}
+
 /// A load and where it reads.
 pub(crate) struct Load {
     view: View,
+    /// The rows of the view that may match, if a key or index tells.
+    listed: OnceCell<Option<Listed>>,
     pub(crate) rest: Rest,
 }
 
@@ -237,9 +263,14 @@ impl<'a> Rows<'a> {
                     Direction::Reverse => Source::ServedReverse(rows.rev()),
                 }
             }
-            View::Stored(snapshot) => Source::Stored(
-                reader(snapshot, feed, pace.now).rows(SeqRange::ALL.after(after), direction)?,
-            ),
+            View::Stored(snapshot) => {
+                let reader = reader(snapshot, feed, pace.now);
+                Source::Stored(reader.rows_among(
+                    load.listed(&reader, feed)?,
+                    SeqRange::ALL.after(after),
+                    direction,
+                )?)
+            }
         };
         Ok(Self { source, pace })
     }
@@ -259,6 +290,14 @@ fn owned((seq, row): (&SeqId, &Row)) -> (SeqId, Row) {
 }
 
 impl Load {
+    const fn new(view: View, rest: Rest) -> Self {
+        Self {
+            view,
+            listed: OnceCell::new(),
+            rest,
+        }
+    }
+
     /// Every row.
     pub(crate) fn all(view: View) -> Result<Self, LoadError> {
         let snapshot_seq = view.seq()?;
@@ -269,7 +308,7 @@ impl Load {
             ordered: None,
             window: None,
         };
-        Ok(Self { view, rest })
+        Ok(Self::new(view, rest))
     }
 
     /// What changed since.
@@ -290,7 +329,7 @@ impl Load {
         if rest.ordered.is_none() {
             rest.snapshot_seq = view.seq()?;
         }
-        Ok(Self { view, rest })
+        Ok(Self::new(view, rest))
     }
 
     /// Only the newest rows of the result.
@@ -364,6 +403,79 @@ impl Load {
             }
         }
         Ok(())
+    }
+
+    /// Shows the first `count` rows of the result's order and perhaps others, as far as a key or index has that order. False if
+    /// none has, or if too few of its rows match: what was shown then says nothing.
+    pub(crate) fn visit_first(
+        &self,
+        feed: &Feed,
+        count: usize,
+        pace: &Pace<'_>,
+        mut visit: impl FnMut(SeqId, Row) -> Result<(), LoadError>,
+    ) -> Result<bool, LoadError> {
+        let View::Stored(snapshot) = &self.view else {
+            return Ok(false);
+        };
+        let (reader, order) = (
+            reader(snapshot, feed, pace.now),
+            feed.shape.query.order(&feed.table().def),
+        );
+        let mut first = match find(&reader, feed, |finder| {
+            finder.first(&order, count, LISTED_ROWS_MAX)
+        })? {
+            Route::Sorted(first) => first,
+            route => {
+                self.listed.get_or_init(|| {
+                    if let Route::Listed(listed) = route {
+                        Some(listed)
+                    } else {
+                        None
+                    }
+                });
+                return Ok(false);
+            }
+        };
+        let (mut lookup, mut read) = (Lookup::new(reader), 0);
+        while read < count + PASSED_OVER_MAX {
+            let seqs = first.next_seqs()?;
+            if seqs.is_empty() {
+                return Ok(true);
+            }
+            read += seqs.len();
+            for (at, &seq) in seqs.iter().enumerate() {
+                pace.row()?;
+                let Some(row) = pace.wait(lookup.by_seq(seq, &seqs[at + 1..]))? else {
+                    continue;
+                };
+                if !first.reaches(&row) {
+                    return Ok(true);
+                }
+                if feed.matches(&row, seq)? {
+                    first.count(&row);
+                    visit(seq, row)?;
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// A receiver that has older rows must also learn of those that match no more, so nothing is left out for it (I6).
+    fn listed(&self, reader: &SliceReader, feed: &Feed) -> Result<Option<&Listed>, LoadError> {
+        let Rest {
+            snapshot_seq,
+            rows_after,
+            deletes_after,
+            ..
+        } = self.rest;
+        if feed.predicate.is_none() || deletes_after < snapshot_seq || rows_after >= snapshot_seq {
+            return Ok(None);
+        }
+        if let Some(listed) = self.listed.get() {
+            return Ok(listed.as_ref());
+        }
+        let listed = find(reader, feed, |finder| finder.list(LISTED_ROWS_MAX))?;
+        Ok(self.listed.get_or_init(|| listed).as_ref())
     }
 
     /// The next piece, of about `rows_max` rows.

@@ -66,24 +66,33 @@ pub(crate) enum Shift {
 
 impl Window {
     pub(crate) fn load(load: &Load, feed: &Feed, pace: &Pace<'_>) -> Result<Self, LoadError> {
-        let mut window = Self {
-            limit: usize::from(feed.limit.unwrap_or(WINDOW_ROWS_MAX)),
+        let limit = usize::from(feed.limit.unwrap_or(WINDOW_ROWS_MAX));
+        let empty = || Self {
+            limit,
             kept: Vec::new(),
             bytes: 0,
             complete: true,
         };
-        // Twice what is kept, so that the rows are not sorted again for each that comes.
-        let rows_max = 2 * capacity(window.limit);
-        load.visit(feed, pace, |seq, row| {
-            window.bytes += row.memory_bytes();
-            window.kept.push((seq, row));
-            if window.kept.len() > rows_max || window.bytes > 2 * ORDERED_BYTES_MAX {
-                window.sort(feed)?;
-            }
-            Ok(())
-        })?;
+        let mut window = empty();
+        // One row more than is kept says that the window is not complete.
+        if !load.visit_first(feed, capacity(limit) + 1, pace, |seq, row| {
+            window.gather(feed, (seq, row))
+        })? {
+            window = empty();
+            load.visit(feed, pace, |seq, row| window.gather(feed, (seq, row)))?;
+        }
         window.sort(feed)?;
         Ok(window)
+    }
+
+    /// Up to twice what is kept, so that the rows are not sorted again for each that comes.
+    fn gather(&mut self, feed: &Feed, row: Placed) -> Result<(), LoadError> {
+        self.bytes += row.1.memory_bytes();
+        self.kept.push(row);
+        if self.kept.len() > 2 * capacity(self.limit) || self.bytes > 2 * ORDERED_BYTES_MAX {
+            self.sort(feed)?;
+        }
+        Ok(())
     }
 
     /// Puts the rows in order and keeps the first of them.

@@ -358,6 +358,10 @@ impl Writer {
             (Applied::Table(table), _) => Command::PutSchema {
                 table: table.clone(),
             },
+            (Applied::Indexes { table, indexes }, _) => Command::PutIndexes {
+                table: *table,
+                indexes: indexes.clone(),
+            },
             (Applied::Done, Some(removal)) => removal,
             _ => return Ok(applied),
         };

@@ -333,7 +333,10 @@ async fn i4_a_snapshot_keeps_the_files_of_a_dropped_table() {
     // Its last pass would remove them.
     engine.close();
     let seq = reader.seq_of(&row_key(3)).unwrap().unwrap();
-    assert_eq!(wait(reader.rows_at(&[seq])).unwrap(), [Some(row(3, "a"))]);
+    assert_eq!(
+        wait(reader.rows_at(&[seq], usize::MAX)).unwrap().unwrap(),
+        [Some(row(3, "a"))]
+    );
     drop((reader, engine));
     let _engine = open(data.path());
     until(|| files(data.path()).is_empty()).await;

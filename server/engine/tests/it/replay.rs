@@ -8,7 +8,8 @@ use kalam_model::{
 use kalam_store::Store;
 
 use crate::support::{
-    Bench, Random, altered, at, delete, dump, insert, table_def, table_write, update, user, write,
+    Bench, Random, altered, at, delete, dump, insert, ready_indexes, table_def, table_write,
+    update, user, write,
 };
 
 /// A log of everything there is, with its own memory of what tables and rows may exist.
@@ -58,7 +59,12 @@ impl Log {
             Applied::Table(table) => {
                 self.tables.retain(|known| known.number != table.number);
                 self.tables.push(table.clone());
+                let indexes =
+                    (table.kind == TableKind::User).then(|| ready_indexes(table.number, &[&[2]]));
                 self.push(bench, Command::PutSchema { table });
+                if let Some(indexes) = indexes {
+                    self.push(bench, indexes);
+                }
             }
             _ => {}
         }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use kalam_engine::{Applier, Engine, EngineOptions, Table};
 use kalam_model::{
-    AccessLevel, Applied, Begun, ColumnDef, ColumnId, Command, DataType, MetaCommand, Mutation,
-    Namespace, Row, RowKey, Scope, SeqId, SeqRange, TableDef, TableId, TableKind, TableNumber,
-    TableOptions, TableWrite, Timestamp, UserId, Value, WriteCommand, WriteOutcome,
+    AccessLevel, Applied, Begun, ColumnDef, ColumnId, Command, DataType, IndexColumn, IndexDef,
+    IndexNumber, IndexState, MetaCommand, Mutation, Namespace, Row, RowKey, Scope, SeqId, SeqRange,
+    TableDef, TableId, TableKind, TableNumber, TableOptions, TableWrite, Timestamp, UserId, Value,
+    WriteCommand, WriteOutcome,
 };
 use kalam_segment::wait;
 use kalam_store::cold::{self, Maker};
@@ -81,6 +82,29 @@ pub fn altered(def: &TableDef, column: &str) -> TableDef {
     def.next_column = ColumnId(id.0 + 1);
     def.schema_version += 1;
     def
+}
+
+/// Gives an empty table indexes of the columns with these ids, in its data group.
+pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
+    let index = |(number, ids): (u32, &&[u32])| IndexDef {
+        number: IndexNumber(number),
+        table,
+        name: format!("index_{number}"),
+        columns: ids
+            .iter()
+            .map(|id| IndexColumn {
+                id: ColumnId(*id),
+                is_descending: false,
+            })
+            .collect(),
+        is_unique: false,
+        state: IndexState::Ready,
+        created_at: at(0),
+    };
+    Command::PutIndexes {
+        table,
+        indexes: (table.0 * 1_000..).zip(columns).map(index).collect(),
+    }
 }
 
 pub fn row(id: i64, body: &str) -> Row {

@@ -198,6 +198,16 @@ fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Erro
             column: name.to_owned(),
         });
     }
+    if let Some(holder) = table
+        .indexes
+        .iter()
+        .find(|other| other.has_column(def.columns[index].id))
+    {
+        return Err(Error::IndexedColumn {
+            column: name.to_owned(),
+            index: format!("{}.{}", def.id.namespace, holder.name),
+        });
+    }
     if def.columns.len() == 1 {
         return Err(Error::definition(
             &def.id,

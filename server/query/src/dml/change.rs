@@ -18,7 +18,7 @@ use crate::dml::work::{Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
 use crate::error::Error;
 use crate::point::KeyFilter;
-use crate::select::Gathered;
+use crate::read;
 
 pub(crate) async fn update(
     call: &Call<'_>,
@@ -250,7 +250,7 @@ async fn by_key<T>(
     Ok(Some(rows))
 }
 
-/// Finds rows with the planner.
+/// Finds rows with a query.
 struct Scan<'a> {
     table: &'a Arc<Table>,
     alias: Option<&'a str>,
@@ -281,7 +281,7 @@ impl Scan<'_> {
         &self,
         call: &Call<'_>,
         work: &Work,
-    ) -> Result<(Vec<Scanned>, MemoryReservation), Error> {
+    ) -> Result<(Vec<Scanned>, Option<MemoryReservation>), Error> {
         if work.has_written(self.table) {
             let id = &self.table.def.id;
             return Err(Error::unsupported(format!(
@@ -290,15 +290,7 @@ impl Scan<'_> {
         }
         let columns = self.columns();
         let query = self.query(&columns)?;
-        let Gathered {
-            rows: found,
-            memory,
-            ..
-        } = call
-            .inner
-            .planner
-            .rows(call.caller, &query, &call.context())
-            .await?;
+        let (found, memory) = read::values(call, &query).await?;
         let mut seen = BTreeSet::new();
         let mut rows = Vec::with_capacity(found.len());
         for mut values in found {

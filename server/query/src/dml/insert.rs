@@ -11,6 +11,7 @@ use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use crate::call::Call;
+use crate::dml::arbiters::Obstacles;
 use crate::dml::plan::{Conflict, Insert, Source};
 use crate::dml::work::{Budget, Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
@@ -100,11 +101,22 @@ async fn upsert(
         .iter()
         .map(|row| key_of(table, row))
         .collect::<Result<Vec<_>, _>>()?;
+    let mut obstacles = Obstacles::new(&plan.arbiters, table, work, id);
     for (index, (row, key)) in rows.into_iter().zip(&keys).enumerate() {
-        let found = match conflict {
-            Conflict::Nothing if work.has(id, key)? => continue,
-            Conflict::Nothing => None,
-            Conflict::Update { .. } => call.reading(work.find(id, key, &keys[index + 1..])).await?,
+        let obstacle = obstacles
+            .find(work, key, &row)
+            .map_err(|error| of_row(error, index))?;
+        let (key, found) = match (&obstacle, conflict) {
+            (None, _) => (key, None),
+            (Some(_), Conflict::Nothing) => continue,
+            (Some(other), Conflict::Update { .. }) => {
+                let upcoming = if other == key {
+                    &keys[index + 1..]
+                } else {
+                    &[]
+                };
+                (other, call.reading(work.find(id, other, upcoming)).await?)
+            }
         };
         let (base, new) = match found {
             None => (None, Some(row)),
@@ -117,7 +129,8 @@ async fn upsert(
             ),
         };
         if let Some(new) = new {
-            touched.insert(key);
+            touched.insert(key.clone());
+            obstacles.note(key, &new);
             let mark = draft.append(&plan.returning, call, &new, None)?;
             let ticket = work.put(id, key.clone(), base, Some(new))?;
             draft.count(mark, ticket);

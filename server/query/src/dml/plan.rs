@@ -9,9 +9,10 @@ use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{self, Assignment, Cell, ConflictAction, InsertSource, OnConflict};
 use kalam_sql::{ColumnScope, Expr};
 
+use crate::dml::arbiters::Arbiters;
 use crate::dml::returning::{Output, mentions_seq};
 use crate::error::Error;
-use crate::point::{KeyFilter, PageSelect, PointSelect};
+use crate::point::{KeyFilter, PointSelect};
 use crate::visible;
 
 /// A compiled statement.
@@ -27,9 +28,8 @@ pub(crate) enum Form {
     Update(Update),
     Delete(Delete),
     Select(PointSelect),
-    Page(PageSelect),
-    /// A SELECT that the planner runs.
-    Planned,
+    /// A SELECT that does not name its rows by key.
+    Search,
 }
 
 pub(crate) struct Insert {
@@ -42,6 +42,7 @@ pub(crate) struct Insert {
     /// VALUES; empty for INSERT … SELECT.
     pub rows: Vec<Vec<Source>>,
     pub conflict: Option<Conflict>,
+    pub arbiters: Arbiters,
     pub returning: Output,
 }
 
@@ -119,6 +120,12 @@ pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Resul
         defaults: defaults(table)?,
         rows,
         conflict,
+        arbiters: statement
+            .conflict
+            .as_ref()
+            .map(|conflict| Arbiters::of(&conflict.target, table))
+            .transpose()?
+            .unwrap_or_default(),
         returning: returning(&statement.returning, table, None)?,
     });
     Ok(Plan {
@@ -184,18 +191,6 @@ fn on_conflict(conflict: &OnConflict, table: &Arc<Table>) -> Result<Conflict, Er
     let def = &table.def;
     if def.kind == TableKind::Stream {
         return Err(Error::unsupported("ON CONFLICT on a STREAM table"));
-    }
-    if !conflict.target.is_empty() {
-        let named: BTreeSet<_> = conflict.target.iter().map(String::as_str).collect();
-        let key: BTreeSet<_> = def
-            .key_indexes()
-            .map(|index| def.columns[index].name.as_str())
-            .collect();
-        if named != key || named.len() != conflict.target.len() {
-            return Err(Error::ConflictTarget {
-                table: def.id.to_string(),
-            });
-        }
     }
     match &conflict.action {
         ConflictAction::Nothing => Ok(Conflict::Nothing),

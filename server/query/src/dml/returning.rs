@@ -287,12 +287,7 @@ pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
 }
 
 fn require_plain(options: &ast::WildcardAdditionalOptions) -> Result<(), Error> {
-    let plain = options.opt_ilike.is_none()
-        && options.opt_exclude.is_none()
-        && options.opt_except.is_none()
-        && options.opt_replace.is_none()
-        && options.opt_rename.is_none();
-    if plain {
+    if kalam_sql::plain::is_plain_wildcard(options) {
         Ok(())
     } else {
         Err(kalam_sql::Error::NotSimple(format!("*{options}")).into())

@@ -3,12 +3,15 @@
 //! Later statements of a transaction read through it, so that they see the earlier ones. It becomes one command (I3),
 //! whose updates and deletes name the versions that they replace (I10).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::SeqId;
-use kalam_model::{Mutation, Row, RowKey, Scope, TableKind, TableWrite, Timestamp};
+use kalam_model::{
+    IndexDef, IndexValues, Mutation, Row, RowKey, Scope, TableKind, TableWrite, Timestamp,
+};
+use kalam_store::index::Entries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
 use crate::context::Moment;
@@ -16,6 +19,8 @@ use crate::error::Error;
 
 /// Old rows that one command carries, outside of its limit. With more, subscribers read on from storage.
 const OLD_BYTES_MAX: usize = 1 << 20;
+
+const READS_NOTHING: Error = Error::internal("a work that reads nothing reads");
 
 /// Whether later statements must find what earlier ones wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +44,8 @@ pub(crate) struct Work {
     moment: Option<Moment>,
     slices: Vec<SliceWork>,
     budget: Budget,
+    /// Names of the unique indexes that ON CONFLICT has looked at.
+    pub arbiters: BTreeSet<String>,
 }
 
 /// Bytes of rows that a command may still hold.
@@ -90,9 +97,7 @@ impl SliceWork {
     }
 
     fn stored(&mut self) -> Result<&mut Lookup, Error> {
-        self.stored
-            .as_mut()
-            .ok_or_else(|| Error::internal("a work that reads nothing reads"))
+        self.stored.as_mut().ok_or(READS_NOTHING)
     }
 
     fn pending(&self, key: &RowKey) -> Option<&Entry> {
@@ -193,6 +198,7 @@ impl Work {
             extent,
             moment,
             slices: Vec::new(),
+            arbiters: BTreeSet::new(),
             budget: Budget {
                 bytes: 0,
                 bytes_max,
@@ -294,6 +300,36 @@ impl Work {
             Some(entry) => Ok(entry.row.is_some()),
             None => Ok(work.stored()?.reader().seq_of(key)?.is_some()),
         }
+    }
+
+    /// The rows that will be written, as far as statements can find them.
+    pub fn pending_rows(&self, id: SliceId) -> impl Iterator<Item = (&RowKey, &Row)> {
+        self.slices[id.0]
+            .entries
+            .iter()
+            .filter_map(|entry| entry.key.as_ref().zip(entry.row.as_ref()))
+    }
+
+    pub fn pending_row(&self, id: SliceId, key: &RowKey) -> Option<&Row> {
+        self.slices[id.0].pending(key)?.row.as_ref()
+    }
+
+    /// The key of the row that has these values in a unique index, unless the work changes that row. Reads no file.
+    pub fn stored_holder(
+        &self,
+        id: SliceId,
+        index: &IndexDef,
+        values: &IndexValues,
+    ) -> Result<Option<RowKey>, Error> {
+        let (work, moment) = (
+            &self.slices[id.0],
+            self.moment.as_ref().ok_or(READS_NOTHING)?,
+        );
+        let found =
+            Entries::new(&work.slice, index.number).find(&moment.snapshot, values, |entry| {
+                work.pending(&entry.key).is_none()
+            })?;
+        Ok(found.map(|entry| entry.key))
     }
 
     /// The live row with that key. `upcoming` are those that the statement looks for next.

@@ -2,10 +2,22 @@ use datafusion::logical_expr::{col, lit};
 use datafusion::prelude::random;
 
 use kalam_model::{
-    ColumnDef, ColumnId, Namespace, TableId, TableKind, TableNumber, TableOptions, Timestamp,
+    ColumnDef, ColumnId, Namespace, SeqId, SeqRange, TableId, TableKind, TableNumber, TableOptions,
+    Timestamp,
 };
 
 use super::*;
+
+fn all_of(filters: &[Expr]) -> Vec<Restriction> {
+    filters
+        .iter()
+        .flat_map(|filter| restrictions(filter, &keyed(DataType::BigInt)))
+        .collect()
+}
+
+fn seq_range(filters: &[Expr]) -> SeqRange {
+    Restriction::seqs(&all_of(filters), &keyed(DataType::BigInt))
+}
 
 fn check_range(filters: &[Expr], first: u64, last: u64) {
     assert_eq!(
@@ -63,47 +75,40 @@ fn keyed(data_type: DataType) -> TableDef {
 }
 
 #[test]
-fn comparisons_of_the_first_key_column_are_a_range_of_keys() {
-    let key = |number: i64| kalam_store::key::encode_key(&[&Value::BigInt(number)]).unwrap();
-    let table = keyed(DataType::BigInt);
-    let range = key_range(
-        &[
-            col("k").gt_eq(lit(5_i64)),
-            lit(9_i64).gt(col("k")),
-            col("n").gt(lit(1)),
-        ],
-        &table,
+fn comparisons_with_literals_restrict_their_columns() {
+    let filters = [
+        col("k").gt_eq(lit(5_i64)),
+        lit(9_i64).gt(col("k")),
+        col("n").between(lit(-3), lit(3)),
+        col("n").eq(lit(1)).or(col("n").is_null()),
+    ];
+    let wanted = [
+        (0, Allowed::AtLeast(Value::BigInt(5))),
+        (0, Allowed::Below(Value::BigInt(9))),
+        (1, Allowed::AtLeast(Value::Int(-3))),
+        (1, Allowed::AtMost(Value::Int(3))),
+        (1, Allowed::OneOf(vec![Value::Int(1), Value::Null])),
+    ];
+    assert_eq!(
+        all_of(&filters),
+        wanted.map(|(column, allowed)| Restriction { column, allowed })
     );
-    let mut wanted = KeyRange::default();
-    wanted.at_least(&key(5));
-    wanted.below(&key(9));
-    assert_eq!(range, Some(wanted));
-    let range = key_range(&[col("k").between(lit(-3_i64), lit(3_i64))], &table);
-    let mut wanted = KeyRange::default();
-    wanted.at_least(&key(-3));
-    wanted.at_most(&key(3));
-    assert_eq!(range, Some(wanted));
 }
 
 #[test]
-fn what_leaves_out_no_key_is_no_range() {
-    let table = keyed(DataType::BigInt);
+fn what_leaves_out_no_range_restricts_nothing() {
     for filter in [
-        col("n").gt(lit(5)),
+        col("n").eq(lit(5)).or(col("k").eq(lit(5_i64))),
         col("k").not_eq(lit(5_i64)),
         col("k").gt(lit(ScalarValue::Int64(None))),
         // Of another type: only DataFusion knows how they compare.
         col("k").gt(lit(5.5)),
         col("k").not_between(lit(1_i64), lit(2_i64)),
     ] {
-        assert_eq!(
-            key_range(std::slice::from_ref(&filter), &table),
-            None,
-            "{filter}"
-        );
+        assert_eq!(all_of(std::slice::from_ref(&filter)), [], "{filter}");
     }
-    let doubles = keyed(DataType::Double);
-    assert_eq!(key_range(&[col("k").gt(lit(5.5))], &doubles), None);
+    let capitals = col("k").gt(lit("0190163D-8694-739B-AEA5-966C26F8AD90"));
+    assert_eq!(restrictions(&capitals, &keyed(DataType::Uuid)), []);
 }
 
 #[test]

@@ -8,11 +8,9 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Query, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visit as _, VisitMut,
     Visitor, VisitorMut,
 };
+use kalam_sql::plain::NAME_CHARS_MAX;
 
 use crate::visible::folded;
-
-/// Longer texts make no useful name for a column. Subqueries are named by how they begin.
-const NAME_CHARS_MAX: usize = 120;
 
 /// Names the subqueries after FROM that have none. DataFusion 55 takes equal projections that follow directly upon each
 /// other for one, so that `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM …)` would add 1 only once; a name keeps them

@@ -1,6 +1,6 @@
-//! `system.jobs`: the flushes, compactions and checks of this run.
+//! `system.jobs`: the flushes, compactions, checks and index jobs of this run.
 
-use kalam_engine::JobInfo;
+use kalam_engine::{JobInfo, JobKind};
 use kalam_link_core::{DataType, Value};
 use serde_json::json;
 
@@ -44,14 +44,24 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
 fn row(job: JobInfo, world: &World<'_>) -> Vec<Value> {
     let node = text(world.engine.snowflakes().node().to_string());
     let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();
-    let result = json!({"flushed_rows": job.flushed_rows, "files": job.files, "bytes": job.bytes, "damaged": damaged});
+    let (result, message) = if job.kind == JobKind::Index {
+        (
+            json!({"entries": job.entries}),
+            format!("{} entries", job.entries),
+        )
+    } else {
+        (
+            json!({"flushed_rows": job.flushed_rows, "files": job.files, "bytes": job.bytes, "damaged": damaged}),
+            format!("{} file(s), {} bytes", job.files, job.bytes),
+        )
+    };
     vec![
         text(job.id),
         text(job.kind.as_str()),
         text(job.status.as_str()),
         Value::Json(job.parameters.to_string()),
         Value::Json(result.to_string()),
-        text(format!("{} file(s), {} bytes", job.files, job.bytes)),
+        text(message),
         optional_text(job.error.map(|(code, cause)| {
             if world.caller.role.is_admin() {
                 cause

@@ -9,13 +9,14 @@ use crate::error::Error;
 use crate::names::World;
 
 /// The key of each table.
-const KEYS: [(&str, &[&str]); 16] = [
+const KEYS: [(&str, &[&str]); 17] = [
     ("audit_log", &["audit_id"]),
     (
         "columns",
         &["namespace_id", "table_name", "version", "column_id"],
     ),
     ("datatypes", &["sql_name"]),
+    ("indexes", &["index_id"]),
     ("jobs", &["job_id"]),
     ("live", &["live_id"]),
     ("live_queries", &["live_id"]),

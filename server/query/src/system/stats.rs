@@ -57,6 +57,12 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
     ];
     Ok(metrics
         .into_iter()
+        .chain(
+            world
+                .plans
+                .metrics()
+                .map(|(name, count)| (name, count.to_string())),
+        )
         .map(|(name, value)| vec![text(name), text(value)])
         .collect())
 }

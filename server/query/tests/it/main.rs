@@ -4,6 +4,7 @@
 
 mod exec_concurrent;
 mod exec_ddl;
+mod exec_indexes;
 mod exec_limits;
 mod exec_live;
 mod exec_pages;
@@ -13,6 +14,7 @@ mod exec_streams;
 mod exec_support;
 mod exec_transactions;
 mod exec_values;
+mod plan_cache;
 mod plan_joins;
 mod plan_limits;
 mod plan_property;
@@ -21,3 +23,4 @@ mod plan_subqueries;
 mod plan_support;
 mod plan_system;
 mod plan_types;
+mod random_queries;

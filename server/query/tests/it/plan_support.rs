@@ -27,6 +27,26 @@ impl Db {
     pub fn with_limits(limits: Limits) -> Self {
         let engine =
             Engine::open(Store::open_in_memory().unwrap(), EngineOptions::default()).unwrap();
+        Self::on(engine, limits)
+    }
+
+    /// The planner answers every query that does not name its rows by key.
+    pub fn planning() -> Self {
+        Self::open().with_direct_rows(0)
+    }
+
+    /// The same rows, of which plain queries read so many without the planner.
+    pub fn with_direct_rows(&self, direct_rows_max: usize) -> Self {
+        Self::on(
+            Arc::clone(&self.engine),
+            Limits {
+                direct_rows_max,
+                ..Limits::default()
+            },
+        )
+    }
+
+    fn on(engine: Arc<Engine>, limits: Limits) -> Self {
         let facts = ServerFacts {
             version: "1.2.3".to_owned(),
             started_at: Timestamp::now(),

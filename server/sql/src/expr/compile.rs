@@ -23,6 +23,11 @@ const EXCLUDED: &str = "excluded";
 /// Name of the column that every table has.
 pub(crate) const SEQ: &str = "_seq";
 
+const SEQ_COLUMN: Typed = Typed {
+    node: Node::Seq,
+    ty: Ty::Known(DataType::BigInt),
+};
+
 pub(super) fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
     let mut compiler = Compiler {
         scope,
@@ -85,7 +90,7 @@ pub(crate) fn shorten(ast: &ast::Expr) -> String {
     }
 }
 
-pub(super) fn constant(value: Value) -> Typed {
+pub(crate) fn constant(value: Value) -> Typed {
     Typed {
         ty: Ty::of(&value),
         node: Node::Constant(value),
@@ -253,6 +258,10 @@ impl Compiler<'_> {
         let (name, qualifier) = names.split_last().ok_or_else(unknown)?;
         let (table, alias, has_excluded) = match *self.scope {
             ColumnScope::None => return Err(unknown()),
+            ColumnScope::Tables(tables) => {
+                self.uses.columns = true;
+                return joined_column(tables, qualifier, name).ok_or_else(unknown);
+            }
             ColumnScope::Table { table, alias } => (table, alias, false),
             ColumnScope::TableAndExcluded { table, alias } => (table, alias, true),
         };
@@ -265,10 +274,7 @@ impl Compiler<'_> {
             return Err(unknown());
         }
         if name == SEQ {
-            return Ok(Typed {
-                node: Node::Seq,
-                ty: Ty::Known(DataType::BigInt),
-            });
+            return Ok(SEQ_COLUMN);
         }
         let index = table.column_index(name).ok_or_else(unknown)?;
         Ok(column_of(table, index, Node::Column(index)))
@@ -640,6 +646,29 @@ pub(crate) fn qualifies(qualifier: &[String], table: &TableDef, alias: Option<&s
         }
         _ => false,
     }
+}
+
+/// `None` unless the name means one column.
+fn joined_column(
+    tables: &[(&TableDef, Option<&str>)],
+    qualifier: &[String],
+    name: &str,
+) -> Option<Typed> {
+    let (mut found, mut offset) = (Vec::new(), 0);
+    for (table, alias) in tables {
+        if qualifies(qualifier, table, *alias) {
+            if name == SEQ {
+                found.push((offset == 0).then_some(SEQ_COLUMN)?);
+            }
+            found.extend(
+                table
+                    .column_index(name)
+                    .map(|index| column_of(table, index, Node::Column(offset + index))),
+            );
+        }
+        offset += table.columns.len();
+    }
+    found.pop().filter(|_| found.is_empty())
 }
 
 fn column_of(table: &TableDef, index: usize, node: Node) -> Typed {

@@ -3,6 +3,7 @@
 //! alone.
 
 use kalam_link_core::{UserId, Value};
+use kalam_model::Timestamp;
 use serde_json::Value as Json;
 use sqlparser::ast;
 
@@ -15,7 +16,7 @@ use super::{Node, RowValues, Ty, Typed};
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::effort::Effort;
-use crate::functions::Function;
+use crate::functions::{Function, date_of};
 use crate::params;
 
 /// What the expression is settled with.
@@ -23,12 +24,14 @@ use crate::params;
 pub(crate) struct Settle<'a> {
     pub params: &'a [Json],
     pub user: &'a UserId,
+    /// `None` for a live query, which outlasts every moment.
+    pub now: Option<Timestamp>,
     /// The whole expression as written, for messages.
     pub ast: &'a ast::Expr,
 }
 
 impl Settle<'_> {
-    /// A function whose value changes from call to call or with time is refused by name.
+    /// A function whose value changes from call to call, or with a time that is not given, is refused by name.
     pub(crate) fn expr(&self, typed: Typed) -> Result<Typed, Error> {
         let Typed { node, ty } = typed;
         let (node, ty) = match node {
@@ -170,17 +173,16 @@ impl Settle<'_> {
     }
 
     fn call(&self, function: Function, arguments: Vec<Typed>) -> Result<(Node, Ty), Error> {
-        match function {
-            Function::CurrentUser => {
-                let user = constant(Value::Text(self.user.as_str().to_owned()));
-                return Ok((user.node, user.ty));
-            }
-            Function::Now
-            | Function::CurrentDate
-            | Function::SnowflakeId
-            | Function::UuidV7
-            | Function::Ulid => return Err(not_simple(self.ast)),
-            _ => {}
+        let now = || self.now.ok_or_else(|| not_simple(self.ast));
+        let fixed = match function {
+            Function::CurrentUser => Some(Value::Text(self.user.as_str().to_owned())),
+            Function::Now => Some(Value::Timestamp(now()?.0)),
+            Function::CurrentDate => Some(date_of(now()?)?),
+            _ if function.is_volatile() => return Err(not_simple(self.ast)),
+            _ => None,
+        };
+        if let Some(Typed { node, ty }) = fixed.map(constant) {
+            return Ok((node, ty));
         }
         let arguments = self.all(arguments)?;
         let (arguments, ty) = match function.common_type() {
@@ -221,6 +223,13 @@ impl Settle<'_> {
     /// A filter. What fails whatever the row is refused, not found out by the first row.
     pub(crate) fn filter(&self, root: Typed) -> Result<Typed, Error> {
         let root = self.condition(root)?;
+        check_constants(&root)?;
+        Ok(root)
+    }
+
+    /// The same for a value.
+    pub(crate) fn value(&self, root: Typed) -> Result<Typed, Error> {
+        let root = self.expr(root)?;
         check_constants(&root)?;
         Ok(root)
     }

@@ -3,12 +3,11 @@
 use std::cmp::Ordering;
 
 use kalam_link_core::{DataType, SeqId, UserId, Value};
-use kalam_model::TableDef;
+use kalam_model::{OrderColumn, TableDef};
 use serde_json::Value as Json;
 
 use super::{ColumnName, SelectedName, Subscription, in_subscription};
 use crate::error::Error;
-use crate::eval::compare::compare;
 use crate::expr::compile::{SEQ, qualifies};
 use crate::limit::Limit;
 use crate::predicate::Predicate;
@@ -46,6 +45,20 @@ pub struct OrderTerm {
 }
 
 impl LiveQuery {
+    /// The columns of ORDER BY, then those of the primary key.
+    #[must_use]
+    pub fn order(&self, table: &TableDef) -> Vec<OrderColumn> {
+        let named = self.order_by.iter().map(|term| {
+            term.of_column(match term.column {
+                SelectedColumn::Column(index) => index,
+                SelectedColumn::Seq => table.columns.len(),
+            })
+        });
+        named
+            .chain(self.key.iter().copied().map(OrderColumn::rising))
+            .collect()
+    }
+
     /// Where one row stands beside another: by ORDER BY, then by primary key, then by `_seq`, so that the order is
     /// total. Each row is its values and its `_seq`.
     #[must_use]
@@ -63,36 +76,19 @@ impl LiveQuery {
 }
 
 impl OrderTerm {
-    fn compare(&self, a: (&[Value], SeqId), b: (&[Value], SeqId)) -> Ordering {
-        let index = match self.column {
-            SelectedColumn::Seq => return self.directed(a.1.cmp(&b.1)),
-            SelectedColumn::Column(index) => index,
-        };
-        let (left, right) = (&a.0[index], &b.0[index]);
-        let nulls = if self.nulls_first {
-            Ordering::Less
-        } else {
-            Ordering::Greater
-        };
-        match (left.is_null(), right.is_null()) {
-            (true, true) => Ordering::Equal,
-            (true, false) => nulls,
-            (false, true) => nulls.reverse(),
-            // Values of one column have an order; those whose type has none were refused.
-            (false, false) => self.directed(
-                compare(left, right)
-                    .ok()
-                    .flatten()
-                    .unwrap_or(Ordering::Equal),
-            ),
+    const fn of_column(&self, column: usize) -> OrderColumn {
+        OrderColumn {
+            column,
+            is_descending: self.descending,
+            nulls_first: self.nulls_first,
         }
     }
 
-    const fn directed(&self, order: Ordering) -> Ordering {
-        if self.descending {
-            order.reverse()
-        } else {
-            order
+    fn compare(&self, a: (&[Value], SeqId), b: (&[Value], SeqId)) -> Ordering {
+        match self.column {
+            SelectedColumn::Seq if self.descending => b.1.cmp(&a.1),
+            SelectedColumn::Seq => a.1.cmp(&b.1),
+            SelectedColumn::Column(index) => self.of_column(index).compare(a.0, b.0),
         }
     }
 }

@@ -563,13 +563,6 @@ fn live_queries() {
 #[test]
 fn what_is_not_built_is_named() {
     for (text, what) in [
-        ("CREATE INDEX i ON t (a)", "CREATE INDEX"),
-        (
-            "CREATE UNIQUE INDEX IF NOT EXISTS i ON t (a, b)",
-            "CREATE UNIQUE INDEX",
-        ),
-        ("DROP INDEX IF EXISTS i", "DROP INDEX"),
-        ("SHOW INDEXES FOR TABLE t", "SHOW INDEXES"),
         (
             "CREATE API KEY 'k' FOR 'u' EXPIRES '2030-01-01'",
             "CREATE API KEY",

@@ -49,7 +49,12 @@ impl Maker {
             Timestamp::default(),
         );
         Ok(Self {
-            batches: reader.batches(Wanted::everything(&table), begun.seqs, Direction::Forward)?,
+            batches: reader.batches(
+                Wanted::everything(&table),
+                None,
+                begun.seqs,
+                Direction::Forward,
+            )?,
             writer: Writer::new(schema_of(&table))?,
             begun,
             table,

@@ -232,7 +232,7 @@ impl Recovery<'_> {
 
     fn put_tables(&self) -> Result<(), Error> {
         let mut batch = self.store.batch();
-        batch.use_cold_tier();
+        batch.use_cold_tier()?;
         for def in self.tables.values().flat_map(|found| &found.versions) {
             let namespace = NamespaceDef {
                 name: def.id.namespace.clone(),

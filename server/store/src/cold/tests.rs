@@ -13,8 +13,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::testing::{cell, commit, data_type, table, user};
 use crate::{
-    Bounds, Columns, Direction, Filter, Keys, Lookup, SliceReader, Store, StoreOptions, Wanted,
-    row_codec,
+    Bounds, Columns, Direction, Filter, Lookup, SliceReader, Store, StoreOptions, Wanted, row_codec,
 };
 
 /// One slice whose n-th row has the seq n + 1.
@@ -82,7 +81,7 @@ impl Sample {
         let made = maker.finish(Timestamp(0)).unwrap().unwrap();
         let segment = wait(made.store(&self.store.files().unwrap().local())).unwrap();
         commit(&self.store, |batch| {
-            batch.use_cold_tier();
+            batch.use_cold_tier().unwrap();
             replace(batch, &self.slice, seqs, Some(&segment)).unwrap();
         });
         segment
@@ -114,7 +113,7 @@ impl Sample {
     ) -> Vec<Columns> {
         let mut batches = self
             .reader()
-            .batches(Arc::new(wanted), seqs, direction)
+            .batches(Arc::new(wanted), None, seqs, direction)
             .unwrap();
         let mut found = Vec::new();
         while limit > 0
@@ -222,7 +221,7 @@ fn i14_any_scan_gives_the_live_rows_in_order() {
         expected.truncate(limit);
         let scan = |columns| {
             let filter = filter.map(|(min, step)| multiples(min, step, Arc::default()));
-            sample.scan(Wanted { columns, keys: Keys::All, filter }, range(first, last), direction, batch_rows, limit)
+            sample.scan(Wanted { columns, filter }, range(first, last), direction, batch_rows, limit)
         };
         prop_assert_eq!(scan(Vec::new()).iter().map(|batch| batch.rows).sum::<usize>(), expected.len());
         let found = scan(vec![2, 1, 0]);
@@ -232,7 +231,7 @@ fn i14_any_scan_gives_the_live_rows_in_order() {
     });
     proptest!(|(seqs in prop::collection::hash_set(1..15_000_u64, 1..40))| {
         let seqs = Vec::from_iter(seqs.into_iter().map(SeqId));
-        for (seq, row) in seqs.iter().zip(wait(sample.reader().rows_at(&seqs)).unwrap()) {
+        for (seq, row) in seqs.iter().zip(wait(sample.reader().rows_at(&seqs, usize::MAX)).unwrap().unwrap()) {
             let expected = (seq.0 <= 14_000 && !is_dead(seq.0)).then(|| Value::BigInt(seq.0.cast_signed()));
             prop_assert_eq!(row.map(|row| row.0[0].clone()), expected);
         }
@@ -249,7 +248,6 @@ fn counts_and_bounds_spare_files_and_pages() {
         let found = sample.scan(
             Wanted {
                 columns: Vec::new(),
-                keys: Keys::All,
                 filter,
             },
             SeqRange::ALL,
@@ -273,7 +271,6 @@ fn large_rows_are_decoded_a_few_at_a_time() {
     let found = sample.scan(
         Wanted {
             columns: vec![1],
-            keys: Keys::All,
             filter: None,
         },
         SeqRange::ALL,

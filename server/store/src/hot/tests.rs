@@ -168,7 +168,7 @@ fn keys_are_walked_in_both_directions_within_their_range_and_slice() {
         });
     }
     let walk = |range: &KeyRange, direction| -> Vec<u64> {
-        KeyScan::new(&store.snapshot(), &slice("ann"), range, direction)
+        KeyScan::new(&store.snapshot(), slice("ann").prefix(), range, direction)
             .map(|seq| seq.unwrap().0)
             .collect()
     };
@@ -370,11 +370,8 @@ proptest! {
         let wanted = (0..).zip(&keys).filter(|(_, key)| passes(**key));
         let wanted: Vec<SeqId> = wanted.map(|(seq, _)| SeqId(seq)).collect();
         let snapshot = store.snapshot();
-        let found = seqs_of_keys(&snapshot, &slice("ann"), &range, wanted.len()).unwrap();
-        if let Some(fewer) = wanted.len().checked_sub(1) {
-            prop_assert_eq!(seqs_of_keys(&snapshot, &slice("ann"), &range, fewer).unwrap(), None);
-        }
-        prop_assert_eq!(found, Some(wanted));
+        let found = KeyScan::new(&snapshot, slice("ann").prefix(), &range, Direction::Forward);
+        prop_assert_eq!(Vec::from_iter(found.map(Result::unwrap)), wanted);
     }
 }
 

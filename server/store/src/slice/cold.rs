@@ -74,16 +74,10 @@ pub(super) async fn rows_at(
 ) -> Result<BTreeMap<SeqId, Row>, Error> {
     let (table, count, seqs) = (reader.layouts.current(), seqs.len(), Seqs::named(seqs));
     let segments = cold::segments(&reader.snapshot, &reader.slice, seqs.span())?;
-    let mut rows = ColdRows::new(
-        reader,
-        Wanted::everything(table),
-        segments,
-        seqs,
-        Direction::Forward,
-    );
+    let mut rows = ColdRows::new(reader, reader.wanted(), segments, seqs, Direction::Forward);
     let (mut found, mut bytes) = (BTreeMap::new(), 0);
     while let Some(columns) = rows.next(SEARCHED_ROWS, usize::MAX).await? {
-        for (seq, row) in columns.into_rows(table)? {
+        for (seq, row) in columns.into_rows(table, &rows.request.wanted)? {
             bytes += row.encoded_bytes();
             found.insert(seq, row);
         }

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use kalam_model::{Row, SeqId, SeqRange};
 
-use super::SliceReader;
 use super::cold::{ColdRows, Seqs};
 use super::decode::Decoder;
 use super::hot::HotRows;
-use super::wanted::{Columns, Keys, Wanted};
+use super::wanted::{Columns, Wanted};
+use super::{Listed, SliceReader};
+use crate::cold;
 use crate::error::Error;
-use crate::hot::{self, Direction};
+use crate::hot::Direction;
 use crate::layout::Layouts;
-use crate::{cold, row_codec};
 
-/// A row by its key costs as much as some ten in a scan: of a range with more keys than this all rows are read, which
-/// costs at most ten times as much if the table has no others.
-const KEY_RANGE_ROWS_MAX: usize = 1_024;
+/// Hot rows that are listed are read one by one, unless they are more than this and lie so close together that a scan is faster.
+const SINGLE_READS_MAX: usize = 256;
+const SCANNED_PER_LISTED_MAX: u64 = 3;
 
 /// Stored bytes that go into one batch of hot rows, not counting the last row: keeps batches of large rows small.
 const BATCH_BYTES: usize = 4 << 20;
@@ -31,7 +31,7 @@ enum Part {
 
 /// Rows in batches of columns.
 pub struct Batches {
-    layouts: Arc<Layouts>,
+    reader: SliceReader,
     wanted: Arc<Wanted>,
     /// The one that is read is the last.
     parts: Vec<Part>,
@@ -41,23 +41,31 @@ impl Batches {
     pub(super) fn new(
         reader: &SliceReader,
         wanted: Arc<Wanted>,
+        listed: Option<&Listed>,
         range: SeqRange,
         direction: Direction,
     ) -> Result<Self, Error> {
-        let seqs = match seqs_of(reader, &wanted.keys)? {
-            Some(named) => Seqs::named(
-                named
-                    .into_iter()
+        let seqs = match listed {
+            Some(listed) => Seqs::named(
+                listed
+                    .seqs
+                    .iter()
+                    .copied()
                     .filter(|seq| range.contains(*seq))
                     .collect(),
             ),
             None => Seqs::Range(range),
         };
         let segments = cold::segments(&reader.snapshot, &reader.slice, seqs.span())?;
-        let hot = cold::hot_part(seqs.span(), &segments);
+        let mut hot = cold::hot_part(seqs.span(), &segments);
+        if let Some([first, ..]) = seqs.named_in(hot) {
+            hot.first = *first;
+        }
         let mut parts = vec![Part::Hot(match seqs.named_in(hot) {
-            Some(named) => HotRows::of_seqs(reader, named.to_vec(), direction),
-            None => HotRows::of_range(reader, hot, direction)?,
+            Some(named) if !lie_close(reader, named)? => {
+                HotRows::of_seqs(reader, named.to_vec(), direction)
+            }
+            _ => HotRows::of_range(reader, hot, direction)?,
         })];
         if !segments.is_empty() {
             parts.push(Part::Cold(Box::new(ColdRows::new(
@@ -72,7 +80,7 @@ impl Batches {
             parts.reverse();
         }
         Ok(Self {
-            layouts: Arc::clone(&reader.layouts),
+            reader: reader.clone(),
             wanted,
             parts,
         })
@@ -88,7 +96,9 @@ impl Batches {
         while let Some(part) = self.parts.last_mut() {
             let columns = match part {
                 Part::Cold(rows) => Box::pin(rows.next(batch_rows, limit)).await?,
-                Part::Hot(rows) => hot_batch(rows, &self.layouts, &self.wanted, batch_rows, limit)?,
+                Part::Hot(rows) => {
+                    hot_batch(rows, &self.reader.layouts, &self.wanted, batch_rows, limit)?
+                }
             };
             if columns.is_some() {
                 return Ok(columns);
@@ -99,19 +109,19 @@ impl Batches {
     }
 }
 
-/// `None` if the rows are better found by a scan.
-fn seqs_of(reader: &SliceReader, keys: &Keys) -> Result<Option<Vec<SeqId>>, Error> {
-    match keys {
-        Keys::All => Ok(None),
-        Keys::Named(keys) => keys
-            .iter()
-            .filter_map(|key| reader.seq_of(key).transpose())
-            .collect::<Result<_, _>>()
-            .map(Some),
-        Keys::Range(keys) => {
-            hot::seqs_of_keys(&reader.snapshot, &reader.slice, keys, KEY_RANGE_ROWS_MAX)
-        }
+/// Of hot rows in rising order.
+fn lie_close(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
+    if seqs.len() <= SINGLE_READS_MAX {
+        return Ok(false);
     }
+    let (span, rows_max) = (
+        SeqRange::new(seqs[0], seqs[seqs.len() - 1]),
+        seqs.len() as u64 * SCANNED_PER_LISTED_MAX,
+    );
+    let between = cold::hot_rows(&reader.snapshot, &reader.slice, span, |hot| {
+        hot.rows > rows_max
+    })?;
+    Ok(between.is_none_or(|hot| hot.rows <= rows_max))
 }
 
 fn hot_batch(
@@ -141,45 +151,41 @@ fn hot_batch(
     decoder.finish(limit).map(Some)
 }
 
-/// Whole rows, one by one.
+/// Rows one by one.
 pub struct Rows {
     batches: Batches,
     decoded: std::vec::IntoIter<(SeqId, Row)>,
 }
 
 impl Rows {
-    pub(super) fn new(
-        reader: &SliceReader,
-        seqs: SeqRange,
-        direction: Direction,
-    ) -> Result<Self, Error> {
-        let batches = Batches::new(
-            reader,
-            Wanted::everything(reader.layouts.current()),
-            seqs,
-            direction,
-        )?;
-        Ok(Self {
+    pub(super) fn new(batches: Batches) -> Self {
+        Self {
             batches,
             decoded: Vec::new().into_iter(),
-        })
+        }
     }
 
     pub async fn next(&mut self) -> Result<Option<(SeqId, Row)>, Error> {
-        let Batches { layouts, parts, .. } = &mut self.batches;
+        let Batches {
+            reader,
+            wanted,
+            parts,
+        } = &mut self.batches;
         while self.decoded.len() == 0
             && let Some(part) = parts.last_mut()
         {
             match part {
                 Part::Hot(rows) => match rows.next()? {
                     Some((seq, bytes)) => {
-                        return Ok(Some((seq, row_codec::decode(layouts, bytes)?)));
+                        return Ok(Some((seq, reader.decode(bytes)?)));
                     }
                     None => drop(parts.pop()),
                 },
                 Part::Cold(rows) => match Box::pin(rows.next(ROWS_AT_ONCE, usize::MAX)).await? {
                     Some(columns) => {
-                        self.decoded = columns.into_rows(layouts.current())?.into_iter()
+                        self.decoded = columns
+                            .into_rows(reader.layouts.current(), wanted)?
+                            .into_iter()
                     }
                     None => drop(parts.pop()),
                 },

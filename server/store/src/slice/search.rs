@@ -112,6 +112,7 @@ impl RowSearch {
         let reader = SliceReader::new(&self.snapshot, &self.layouts, slice.clone(), self.now);
         let mut batches = reader.batches(
             Wanted::of_columns(vec![column]),
+            None,
             segment.seqs,
             Direction::Forward,
         )?;

@@ -5,26 +5,18 @@ use std::sync::Arc;
 
 use arrow::array::{Array as _, ArrayRef, BooleanArray};
 use arrow::compute::prep_null_mask_filter;
-use kalam_model::{Row, RowKey, SeqId, TableDef};
+use kalam_model::{Row, SeqId, TableDef, Value};
 use kalam_segment::ColumnBounds;
 
 use crate::arrow_values::stored_values;
 use crate::cold::file::seqs_of;
 use crate::error::Error;
-use crate::hot::KeyRange;
 
 /// Which columns of which rows.
 pub struct Wanted {
     pub columns: Vec<usize>,
-    pub keys: Keys,
-    pub filter: Option<Filter>,
-}
 
-/// Narrows what is read. It never replaces the filter: rows of other keys may come too.
-pub enum Keys {
-    All,
-    Named(Vec<RowKey>),
-    Range(KeyRange),
+    pub filter: Option<Filter>,
 }
 
 /// Handed back unread, as [`Error::Filter`].
@@ -67,7 +59,7 @@ impl Wanted {
     pub fn of_columns(columns: Vec<usize>) -> Arc<Self> {
         Arc::new(Self {
             columns,
-            keys: Keys::All,
+
             filter: None,
         })
     }
@@ -97,17 +89,24 @@ impl Columns {
         }
     }
 
-    /// Of [`Wanted::everything`].
-    pub(super) fn into_rows(self, table: &TableDef) -> Result<Vec<(SeqId, Row)>, Error> {
+    /// The last of the `wanted` columns is `_seq`. Those that were not wanted are NULL.
+    pub(super) fn into_rows(
+        self,
+        table: &TableDef,
+        wanted: &Wanted,
+    ) -> Result<Vec<(SeqId, Row)>, Error> {
         let Some((seqs, arrays)) = self.arrays.split_last() else {
             return Ok(Vec::new());
         };
         let mut rows: Vec<_> = seqs_of(seqs)
-            .map(|seq| (seq, Row(Vec::with_capacity(arrays.len()))))
+            .map(|seq| (seq, Row(vec![Value::Null; table.columns.len()])))
             .collect();
-        for (column, array) in table.columns.iter().zip(arrays) {
-            for ((_, row), value) in rows.iter_mut().zip(stored_values(column.data_type, array)) {
-                row.0.push(value?);
+        for (&column, array) in wanted.columns.iter().zip(arrays) {
+            for ((_, row), value) in rows
+                .iter_mut()
+                .zip(stored_values(table.columns[column].data_type, array))
+            {
+                row.0[column] = value?;
             }
         }
         Ok(rows)

@@ -8,7 +8,7 @@ use kalam_model::record;
 use kalam_store::{Family, Reader as _, Store, StoreOptions};
 use serde_json::json;
 
-use super::{FLUSH, run};
+use super::{FLUSH, refusal, run};
 use crate::harness::TestNode;
 use crate::package_folder;
 
@@ -51,7 +51,7 @@ async fn i11_each_format_opens_whole_and_rises_with_the_first_flush_only() {
         .await;
     let expected = fresh.sql_ok("root", EVERYTHING).await["results"].take();
     fresh.stop().await;
-    for version in [1, 2] {
+    for version in [1, 2, 3] {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(version, data))
@@ -76,7 +76,7 @@ async fn i11_each_format_opens_whole_and_rises_with_the_first_flush_only() {
             .await;
         run(&node, &[FLUSH]).await;
         let node = node
-            .restart_after(|data| assert_eq!(format_of(data), (2, true)))
+            .restart_after(|data| assert_eq!(format_of(data), (version.max(2), true)))
             .await;
         assert_eq!(
             node.sql_ok("root", EVERYTHING).await["results"],
@@ -107,4 +107,38 @@ async fn i11_credentials_and_manifests_of_format_2_are_readable() {
         json!([[19, "added"]])
     );
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_index_makes_format_3_whose_entries_stay_readable() {
+    const FIND: &str = "SELECT id FROM t WHERE n = 1 AND body > 'G'";
+    for version in [1, 2, 3] {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(version, data))
+            .await;
+        run(
+            &node,
+            &[
+                "CREATE UNIQUE INDEX IF NOT EXISTS by_n ON t (n, body DESC)",
+                FLUSH,
+            ],
+        )
+        .await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data).0, 3))
+            .await;
+        assert_eq!(run(&node, &[FIND]).await, json!([[0]]));
+        assert_eq!(
+            run(&node, &[&format!("EXPLAIN {FIND}")]).await[2][1],
+            "DirectRead: table=default.t, index=by_n, rows_read=1"
+        );
+        refusal(
+            &node,
+            "INSERT INTO t (id, n, body) VALUES (99, 1, 'Grüße')",
+            "CONSTRAINT_VIOLATION",
+        )
+        .await;
+        node.stop().await;
+    }
 }

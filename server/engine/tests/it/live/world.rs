@@ -26,7 +26,7 @@ use kalam_store::{Snapshot, Store, Sync, stream};
 
 use super::queries::{Item, Name};
 use crate::support::{
-    Random, START_MS, alice, altered, rows_at, table_def, table_write, user, write,
+    Random, START_MS, alice, altered, ready_indexes, rows_at, table_def, table_write, user, write,
 };
 
 /// Lifetime of an event.
@@ -177,6 +177,9 @@ impl World {
             let created = Command::Meta(MetaCommand::CreateTable { table });
             let number = world.define(created);
             world.tables.insert(name, number);
+            if seed % 2 == 1 && kind != TableKind::Stream {
+                world.commit(vec![ready_indexes(number, &[&[2, 3], &[3]])], Millis(0));
+            }
         }
         world
     }

@@ -171,3 +171,42 @@ async fn i6_windows_are_those_of_a_select_after_any_changes() {
     client.assert_quiet().await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn loads_and_windows_read_through_an_index() {
+    let node = board().await;
+    root(
+        &node,
+        "INSERT INTO app.board (id, n) SELECT value, value / 20 FROM generate_series(0, 599)",
+    )
+    .await;
+    let mut client = Client::open(&node, "root").await;
+    client
+        .subscribe("before", "SELECT * FROM app.board WHERE id = 0")
+        .await;
+    root(&node, "CREATE INDEX ON app.board (n)").await;
+    client.assert_quiet().await;
+
+    // Whoever reads row 0 fails.
+    let filtered = client
+        .subscribe(
+            "filtered",
+            "SELECT * FROM app.board WHERE 1 / id = 0 AND n = 3",
+        )
+        .await;
+    assert_eq!(filtered.column("id"), ids(60..80));
+    let window = client
+        .subscribe(
+            "s",
+            "SELECT * FROM app.board WHERE 1 / id = 0 ORDER BY n DESC LIMIT 3",
+        )
+        .await;
+    assert_eq!(window.column("id"), ids([580, 581, 582]));
+    let mut view = View::new("s", &window);
+    for kept in [581, 561, 400, 222] {
+        root(&node, &format!("DELETE FROM app.board WHERE id > {kept}")).await;
+        let expected = selected(&node, "SELECT id, n FROM app.board ORDER BY n DESC LIMIT 3").await;
+        view.follow(&mut client, &["id", "n"], &expected).await;
+    }
+    node.stop().await;
+}

@@ -1,0 +1,288 @@
+//! Indexes: their definitions in the meta group, their entries in a data group.
+//!
+//! No row is left out (I15): from `PutIndexes` on each write adds the entries of its rows, and the job that builds the index reads
+//! all older rows afterwards.
+
+use std::sync::Arc;
+
+use kalam_model::{
+    Applied, GroupId, IndexDef, IndexEntry, IndexNumber, IndexState, Rejection, Row, RowKey, Scope,
+    SeqId, TableDef, TableKind, TableNumber,
+};
+use kalam_store::index::{self, Entries, VALUES_BYTES_MAX};
+use kalam_store::{Batch, Slice, meta};
+
+use super::{Applier, Refusal};
+
+/// The meta group's part.
+impl Applier {
+    pub(super) fn create_index(
+        &mut self,
+        batch: &mut Batch,
+        mut index: IndexDef,
+    ) -> Result<Applied, Refusal> {
+        let table = index.table;
+        let def = &self
+            .catalog
+            .table_by_number(table)
+            .ok_or(Rejection::NoSuchTable { table })?
+            .def;
+        if def.kind == TableKind::Stream || !index.fits(def) {
+            return Err(Rejection::SchemaChanged { table }.into());
+        }
+        if self.catalog.index(&def.id.namespace, &index.name).is_some() {
+            return Err(Rejection::Exists { name: index.name }.into());
+        }
+        let number = meta::next_number(batch, meta::TABLE_COUNTER)?;
+        index.number =
+            IndexNumber(u32::try_from(number).expect("nobody makes four billion indexes"));
+        batch.use_indexes()?;
+        meta::INDEXES.put(batch, &(table, index.number), &index);
+        self.effects.has_index_work = true;
+        self.publish_indexes(batch, table)
+    }
+
+    pub(super) fn finish_index(
+        &mut self,
+        batch: &mut Batch,
+        table: TableNumber,
+        index: IndexNumber,
+    ) -> Result<Applied, Refusal> {
+        let built = meta::INDEXES
+            .get(batch, &(table, index))?
+            .ok_or(Rejection::Stale)?;
+        meta::INDEXES.put(
+            batch,
+            &(table, index),
+            &IndexDef {
+                state: IndexState::Ready,
+                ..built
+            },
+        );
+        self.publish_indexes(batch, table)
+    }
+
+    pub(super) fn drop_index(
+        &mut self,
+        batch: &mut Batch,
+        table: TableNumber,
+        index: IndexNumber,
+    ) -> Result<Applied, Refusal> {
+        meta::INDEXES
+            .get(batch, &(table, index))?
+            .ok_or(Rejection::Stale)?;
+        meta::INDEXES.delete(batch, &(table, index));
+        self.publish_indexes(batch, table)
+    }
+
+    fn publish_indexes(&mut self, batch: &Batch, table: TableNumber) -> Result<Applied, Refusal> {
+        let indexes = meta::INDEXES.under(batch, &table)?;
+        self.change_catalog()
+            .put_indexes(table, indexes.iter().cloned().map(Arc::new).collect());
+        Ok(Applied::Indexes { table, indexes })
+    }
+}
+
+/// A data group's part.
+impl Applier {
+    pub(super) fn indexes_of(&self, table: TableNumber) -> &[IndexDef] {
+        self.indexes.get(&table).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn put_indexes(
+        &mut self,
+        batch: &mut Batch,
+        table: TableNumber,
+        indexes: Vec<IndexDef>,
+    ) -> Result<Applied, Refusal> {
+        if !self.schemas.contains_key(&table) {
+            return Ok(Applied::Done);
+        }
+        self.store_indexes(batch, table, &indexes)?;
+        self.indexes.insert(table, indexes);
+        self.durable = true;
+        Ok(Applied::Done)
+    }
+
+    /// Leaves memory as it is.
+    pub(super) fn store_indexes(
+        &self,
+        batch: &mut Batch,
+        table: TableNumber,
+        indexes: &[IndexDef],
+    ) -> Result<(), Refusal> {
+        for old in self.indexes_of(table) {
+            if indexes.iter().all(|index| index.number != old.number) {
+                index::drop_index(batch, old.number)?;
+                meta::INDEX_COPIES.delete(batch, &(GroupId::LOCAL, table, old.number));
+            }
+        }
+        for index in indexes {
+            meta::INDEX_COPIES.put(batch, &(GroupId::LOCAL, table, index.number), index);
+        }
+        Ok(())
+    }
+
+    /// Not durable: a build or sweep that is cut short begins anew.
+    pub(super) fn settle_entries(
+        &self,
+        batch: &mut Batch,
+        table: TableNumber,
+        index: IndexNumber,
+        slices: Vec<(Scope, Vec<IndexEntry>)>,
+    ) -> Result<Applied, Refusal> {
+        let index = self
+            .indexes_of(table)
+            .iter()
+            .find(|known| known.number == index)
+            .ok_or(Rejection::Stale)?;
+        for (scope, found) in slices {
+            let slice = Slice::new(table, &scope);
+            let entries = Entries::new(&slice, index.number);
+            for entry in found {
+                if entries.counts(batch, &entry)? {
+                    check_length(index, &entry, 0)?;
+                    check_unique(batch, &entries, index, &entry, 0, |other| {
+                        other != entry.seq
+                    })?;
+                    entries.put(batch, &entry);
+                } else {
+                    entries.remove_version(batch, &entry)?;
+                }
+            }
+        }
+        Ok(Applied::Done)
+    }
+}
+
+/// A sweep that was asked for again meanwhile stays.
+pub(super) fn end_sweep(
+    batch: &mut Batch,
+    slice: &Slice,
+    until: SeqId,
+) -> Result<Applied, Refusal> {
+    if meta::SWEEPS
+        .get(batch, slice)?
+        .is_some_and(|sweep| sweep.until <= until)
+    {
+        meta::SWEEPS.delete(batch, slice);
+    }
+    Ok(Applied::Done)
+}
+
+/// Keeps the indexes of a slice during one write.
+pub(super) struct IndexWriter<'a> {
+    table: &'a TableDef,
+    indexes: Vec<(&'a IndexDef, Entries<'a>)>,
+    /// The first seq of the command, from which its mutations are counted.
+    first: SeqId,
+    /// Entries that no other row may share, each with the place of its index.
+    exclusive: Vec<(usize, IndexEntry)>,
+    /// Whether entries of old versions were left behind.
+    pub needs_sweep: bool,
+}
+
+impl<'a> IndexWriter<'a> {
+    pub fn new(
+        table: &'a TableDef,
+        indexes: &'a [IndexDef],
+        slice: &'a Slice,
+        first: SeqId,
+    ) -> Self {
+        let indexes = indexes
+            .iter()
+            .map(|index| (index, Entries::new(slice, index.number)))
+            .collect();
+        Self {
+            table,
+            indexes,
+            first,
+            exclusive: Vec::new(),
+            needs_sweep: false,
+        }
+    }
+
+    pub const fn has_indexes(&self) -> bool {
+        !self.indexes.is_empty()
+    }
+
+    pub fn add(
+        &mut self,
+        batch: &mut Batch,
+        key: &RowKey,
+        seq: SeqId,
+        row: &Row,
+    ) -> Result<(), Refusal> {
+        for (place, (index, entries)) in self.indexes.iter().enumerate() {
+            let entry = IndexEntry {
+                values: index::values_of(index, self.table, row),
+                key: key.clone(),
+                seq,
+            };
+            check_length(index, &entry, seq.0 - self.first.0)?;
+            entries.put(batch, &entry);
+            if entry.values.is_exclusive {
+                self.exclusive.push((place, entry));
+            }
+        }
+        Ok(())
+    }
+
+    /// `old` is unknown if it is cold and the command did not carry it.
+    pub fn remove(&mut self, batch: &mut Batch, key: &RowKey, old: Option<&Row>) {
+        for (index, entries) in &self.indexes {
+            match old {
+                Some(old) => entries.remove(batch, &index::values_of(index, self.table, old), key),
+                None => self.needs_sweep = true,
+            }
+        }
+    }
+
+    /// After the last mutation, so that rows may swap their values. Of two equal rows the later one is named.
+    pub fn check(&self, batch: &Batch) -> Result<(), Refusal> {
+        for (place, entry) in &self.exclusive {
+            let (index, entries) = &self.indexes[*place];
+            check_unique(
+                batch,
+                entries,
+                index,
+                entry,
+                entry.seq.0 - self.first.0,
+                |other| other < entry.seq,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn check_length(index: &IndexDef, entry: &IndexEntry, mutation: u64) -> Result<(), Rejection> {
+    if entry.values.bytes.len() > VALUES_BYTES_MAX {
+        return Err(Rejection::ValuesTooLong {
+            index: index.name.clone(),
+            mutation,
+        });
+    }
+    Ok(())
+}
+
+fn check_unique(
+    batch: &Batch,
+    entries: &Entries<'_>,
+    index: &IndexDef,
+    entry: &IndexEntry,
+    mutation: u64,
+    is_rival: impl Fn(SeqId) -> bool,
+) -> Result<(), Refusal> {
+    if entry.values.is_exclusive
+        && entries
+            .find(batch, &entry.values, |other| is_rival(other.seq))?
+            .is_some()
+    {
+        return Err(Rejection::DuplicateValues {
+            index: index.name.clone(),
+            mutation,
+        }
+        .into());
+    }
+    Ok(())
+}

@@ -1,0 +1,201 @@
+//! The thread `kalam-index`, which builds indexes and sweeps entries out of them that count no more, one job at a time.
+//!
+//! The database says what is to be done, so a job that a stop or crash cuts short begins anew with the next start.
+
+mod build;
+mod sweep;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use kalam_model::{
+    Applied, Command, IndexDef, IndexEntry, IndexState, Rejection, Scope, Timestamp,
+};
+use kalam_store::Store;
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::list::{Job, JobKind, JobStatus, Jobs};
+use crate::catalog::Table;
+use crate::error::Error;
+use crate::propose::LocalProposer;
+use crate::published::Published;
+
+/// Entries of one command. Writers wait for it, a millisecond or two.
+const COMMAND_ENTRIES: usize = 512;
+
+/// A sweep reads all entries of a slice, however few it removes. So sweeps rest this many times as long as they work.
+const REST_PER_WORK: u32 = 10;
+
+/// Time before work is tried again that has failed.
+const RETRY_AFTER: Duration = Duration::from_mins(1);
+
+/// The handle of the thread.
+pub(crate) struct Indexer {
+    worker: Arc<Worker>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+struct Worker {
+    store: Store,
+    proposer: Arc<LocalProposer>,
+    published: Arc<Published>,
+    jobs: Arc<Jobs>,
+    closing: AtomicBool,
+}
+
+impl Indexer {
+    pub fn start(
+        store: Store,
+        proposer: Arc<LocalProposer>,
+        published: Arc<Published>,
+        jobs: Arc<Jobs>,
+    ) -> Result<Self, Error> {
+        let (wake, woken) = sync_channel(1);
+        published.indexer.get_or_init(|| wake);
+        let worker = Arc::new(Worker {
+            store,
+            proposer,
+            published,
+            jobs,
+            closing: AtomicBool::new(false),
+        });
+        let own = Arc::clone(&worker);
+        let thread = std::thread::Builder::new()
+            .name("kalam-index".to_owned())
+            .spawn(move || own.run(&woken))
+            .map_err(Error::Thread)?;
+        Ok(Self {
+            worker,
+            thread: Mutex::new(Some(thread)),
+        })
+    }
+
+    /// The job that builds an index.
+    pub fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
+        self.worker
+            .job_of(table, index)
+            .inspect(|_| self.worker.published.wake_indexer())
+    }
+
+    /// Ends the thread. `close_files` is called before it is waited for, since it may be waiting for a bucket.
+    pub fn close(&self, close_files: impl FnOnce()) {
+        self.worker.closing.store(true, Ordering::Release);
+        self.worker.published.wake_indexer();
+        close_files();
+        if let Some(thread) = self.thread.lock().take()
+            && thread.join().is_err()
+        {
+            tracing::error!("the thread of the indexes panicked");
+        }
+    }
+}
+
+impl Worker {
+    fn run(&self, woken: &Receiver<()>) {
+        let mut rested_at = Instant::now();
+        while self.check_open().is_ok() {
+            let sleep = self.work(&mut rested_at).unwrap_or_else(|error| {
+                if self.check_open().is_ok() {
+                    tracing::warn!(%error, "work on an index failed; it is tried again");
+                }
+                RETRY_AFTER
+            });
+            let _ = woken.recv_timeout(sleep);
+        }
+    }
+
+    /// Does what is due, and says how long nothing else will be.
+    fn work(&self, rested_at: &mut Instant) -> Result<Duration, Error> {
+        let queued = self.jobs.queued(JobKind::Index);
+        for table in self.published.catalog().tables() {
+            for index in table
+                .indexes
+                .iter()
+                .filter(|index| index.state == IndexState::Building)
+            {
+                self.build(table, index)?;
+            }
+        }
+        // The index of a job that has still not ended was dropped before its turn.
+        for job in queued {
+            job.end(JobStatus::Cancelled, None);
+        }
+        let begun = Instant::now();
+        if begun >= *rested_at {
+            if !self.sweep_some()? {
+                return Ok(Duration::MAX);
+            }
+            *rested_at = Instant::now() + begun.elapsed() * REST_PER_WORK;
+        }
+        Ok(rested_at.saturating_duration_since(Instant::now()))
+    }
+
+    fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
+        let parameters = json!({"work": "build", "table": table.def.id.to_string(), "index": index.name, "index_id": index.number});
+        self.jobs.find_or_add(JobKind::Index, parameters)
+    }
+
+    fn check_open(&self) -> Result<(), Error> {
+        if self.closing.load(Ordering::Acquire) {
+            Err(Error::ShuttingDown)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Has apply add or remove entries, unless the job is to stop.
+    fn settle(
+        &self,
+        job: &Job,
+        index: &IndexDef,
+        slices: Vec<(Scope, Vec<IndexEntry>)>,
+    ) -> Result<(), Error> {
+        self.check_open()?;
+        let count: u64 = slices.iter().map(|(_, entries)| entries.len() as u64).sum();
+        if !job.update(|info| info.entries += count) {
+            return Err(Error::JobEnded(job.info().id));
+        }
+        if count == 0 {
+            return Ok(());
+        }
+        self.propose(
+            index,
+            Command::SettleEntries {
+                table: index.table,
+                index: index.number,
+                slices,
+            },
+        )
+    }
+
+    fn propose(&self, index: &IndexDef, command: Command) -> Result<(), Error> {
+        match self.proposer.propose_blocking(command)? {
+            Applied::Rejected(Rejection::DuplicateValues { index, .. }) => {
+                Err(Error::NotUnique { index })
+            }
+            Applied::Rejected(Rejection::ValuesTooLong { index, .. }) => {
+                Err(Error::ValuesTooLong { index })
+            }
+            Applied::Rejected(_) => Err(Error::IndexNotFound(index.name.clone())),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn begin(job: &Job) {
+    job.update(|info| {
+        (info.status, info.started_at) = (JobStatus::Running, Some(Timestamp::now()))
+    });
+}
+
+fn end(job: &Job, outcome: &Result<(), Error>) {
+    match outcome {
+        Ok(()) => drop(job.end(JobStatus::Completed, None)),
+        Err(Error::IndexNotFound(_)) => drop(job.end(JobStatus::Cancelled, None)),
+        Err(error) => job.fail(error),
+    }
+}

@@ -1,0 +1,68 @@
+//! Removes the entries that large writes to cold rows have left behind. Until then they cost room and time, and no result.
+
+use kalam_model::{Command, IndexDef, Scope};
+use kalam_store::Slice;
+use kalam_store::index::Entries;
+use kalam_store::meta::{SWEEPS, Sweep};
+use serde_json::json;
+
+use super::{COMMAND_ENTRIES, Worker, begin, end};
+use crate::error::Error;
+use crate::job::{Job, JobKind};
+
+/// Slices that are swept before the thread looks for an index to build.
+const SLICES_AT_ONCE: usize = 16;
+
+impl Worker {
+    /// False if nothing was to be swept.
+    pub(super) fn sweep_some(&self) -> Result<bool, Error> {
+        let sweeps = SWEEPS.page(&self.store.snapshot(), None, SLICES_AT_ONCE)?;
+        let has_work = !sweeps.is_empty();
+        for Sweep {
+            table,
+            scope,
+            until,
+        } in sweeps
+        {
+            if let Some(table) = self.published.catalog().table_by_number(table) {
+                let job = self.jobs.add(
+                    JobKind::Index,
+                    json!({"work": "sweep", "table": table.def.id.to_string()}),
+                )?;
+                begin(&job);
+                let swept = table
+                    .indexes
+                    .iter()
+                    .try_for_each(|index| self.sweep(&job, index, &scope));
+                end(&job, &swept);
+                swept?;
+            }
+            self.proposer.propose_blocking(Command::EndSweep {
+                table,
+                scope,
+                until,
+            })?;
+        }
+        Ok(has_work)
+    }
+
+    fn sweep(&self, job: &Job, index: &IndexDef, scope: &Scope) -> Result<(), Error> {
+        let slice = Slice::new(index.table, scope);
+        let (entries, mut last) = (Entries::new(&slice, index.number), None);
+        loop {
+            let snapshot = self.store.snapshot();
+            let page = entries.page(&snapshot, last.as_ref(), COMMAND_ENTRIES)?;
+            if page.is_empty() {
+                return Ok(());
+            }
+            last = page.last().cloned();
+            let mut stale = Vec::new();
+            for entry in page {
+                if !entries.counts(&snapshot, &entry)? {
+                    stale.push(entry);
+                }
+            }
+            self.settle(job, index, vec![(scope.clone(), stale)])?;
+        }
+    }
+}

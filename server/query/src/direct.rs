@@ -1,0 +1,210 @@
+//! Answers plain queries without the planner, as long as they read few rows.
+//!
+//! Nothing is sent before the whole result is there. So a query that turns out too large, or whose expressions fail, is handed to
+//! the planner with the same snapshot and time, and nobody can tell which of the two has answered.
+
+mod gather;
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use kalam_engine::{Catalog, Table};
+use kalam_link_core::{Field, SeqId, Value, append_cell};
+use kalam_model::{Namespace, Row, TableId};
+use kalam_sql::ast;
+use kalam_sql::plain::{BoundQuery, PlainQuery, Shape};
+use kalam_store::{Slice, SliceReader, Snapshot};
+
+use crate::call::Call;
+use crate::error::Error;
+use crate::resolve;
+use crate::result::{self, Answer, EncodedColumns};
+use gather::{Gatherer, Stop, Trace};
+
+/// Parts of expressions that one query evaluates at most, for all rows together: a few milliseconds.
+const NODES_MAX: usize = 500_000;
+
+/// A query compiled for one version of its tables. It holds no scope, user or time (I8).
+pub(crate) struct DirectPlan {
+    tables: Vec<Arc<Table>>,
+    /// `None` if only the planner understands it.
+    query: Option<PlainQuery>,
+    columns: EncodedColumns,
+}
+
+/// The rows of a result, before their cells are computed.
+pub(crate) struct DirectRows<'a> {
+    plan: &'a DirectPlan,
+    query: BoundQuery<'a>,
+    rows: Vec<(SeqId, Row)>,
+    trace: Trace,
+}
+
+/// The tables of a query that has the shape of a plain one; none of any other.
+pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableId> {
+    let ids = |shape: Shape<'_>| {
+        shape
+            .tables
+            .iter()
+            .map(|(table, _)| resolve::table_id(namespace, table))
+            .collect()
+    };
+    Shape::of(query).and_then(ids).unwrap_or_default()
+}
+
+impl DirectPlan {
+    /// `None` unless `ids`, from [`tables_of`], are tables.
+    pub fn compile(catalog: &Catalog, ids: &[TableId], query: &ast::Query) -> Option<Self> {
+        ids.first()?;
+        let tables: Vec<_> = ids
+            .iter()
+            .map(|id| catalog.table(id).cloned())
+            .collect::<Option<_>>()?;
+        let query = PlainQuery::compile(
+            &Shape::of(query)?,
+            &Vec::from_iter(tables.iter().map(|table| &*table.def)),
+        );
+        let columns = query
+            .as_ref()
+            .map(|query| query.fields.clone().into())
+            .unwrap_or_default();
+        Some(Self {
+            tables,
+            query,
+            columns,
+        })
+    }
+
+    pub fn is_current(&self, catalog: &Catalog) -> bool {
+        self.tables.iter().all(|table| catalog.is_current(table))
+    }
+
+    pub fn fields(&self) -> &[Field] {
+        &self.columns
+    }
+
+    /// Reads the rows; `None` leaves them to the planner, also if a table is hidden from the caller.
+    pub async fn run(
+        &self,
+        call: &Call<'_>,
+        snapshot: &Snapshot,
+    ) -> Result<Option<DirectRows<'_>>, Error> {
+        call.reading(async {
+            match self.gather(call, snapshot).await {
+                Ok(rows) => Ok(Some(rows)),
+                Err(Stop::ForPlanner) => Ok(None),
+                Err(Stop::Failed(error)) => Err(error),
+            }
+        })
+        .await
+    }
+
+    /// The same as values. Only columns of tables have a form in Arrow that is known without the planner.
+    pub async fn values(
+        &self,
+        call: &Call<'_>,
+        snapshot: &Snapshot,
+    ) -> Result<Option<Vec<Vec<Value>>>, Error> {
+        if !self
+            .query
+            .as_ref()
+            .is_some_and(PlainQuery::has_only_columns)
+        {
+            return Ok(None);
+        }
+        Ok(self
+            .run(call, snapshot)
+            .await?
+            .and_then(|rows| rows.values()))
+    }
+
+    async fn gather(&self, call: &Call<'_>, snapshot: &Snapshot) -> Result<DirectRows<'_>, Stop> {
+        let rows_max = call.inner.limits.direct_rows_max;
+        let plain = self
+            .query
+            .as_ref()
+            .filter(|_| rows_max > 0)
+            .ok_or(Stop::ForPlanner)?;
+        let mut readers = Vec::with_capacity(self.tables.len());
+        for (table, columns) in self.tables.iter().zip(&plain.columns) {
+            let scope = call
+                .caller
+                .may_read(&table.def)
+                .map_err(|_| Stop::ForPlanner)?;
+            let reader = SliceReader::new(
+                snapshot,
+                &table.layouts,
+                Slice::new(table.def.number, &scope),
+                call.now,
+            );
+            readers.push(reader.of_columns(Arc::clone(columns)));
+        }
+        let mut query = plain.bind(&call.eval())?;
+        let gatherer = Gatherer::new(&mut query, &readers, rows_max.min(NODES_MAX / plain.nodes));
+        let (rows, trace) = gatherer.gather(&self.tables[0], &plain.columns[0]).await?;
+        Ok(DirectRows {
+            plan: self,
+            rows: query.finish(rows)?,
+            query,
+            trace,
+        })
+    }
+}
+
+impl DirectRows<'_> {
+    /// `None` if a cell cannot be computed.
+    pub fn answer(self, call: &Call<'_>) -> Result<Option<Answer>, Error> {
+        const CELL_BYTES: usize = 32;
+        let (count, fields) = (self.rows.len() as u64, self.plan.columns.len());
+        let mut encoded = Vec::with_capacity(self.rows.len() * fields * CELL_BYTES);
+        call.room.check(count, 0)?;
+        for (seq, row) in &self.rows {
+            for field in 0..fields {
+                let Ok(cell) = self.query.cell(field, *seq, row) else {
+                    return Ok(None);
+                };
+                encoded.push(if field == 0 { b'[' } else { b',' });
+                append_cell(&cell, &mut encoded);
+                call.room.check_bytes(encoded.len())?;
+            }
+            encoded.extend_from_slice(b"],");
+        }
+        encoded.pop();
+        Ok(Some(result::encoded_rows(
+            &call.caller.user,
+            self.plan.columns.clone(),
+            encoded,
+            count,
+        )))
+    }
+
+    fn values(&self) -> Option<Vec<Vec<Value>>> {
+        let cells = |(seq, row): &(SeqId, Row)| {
+            (0..self.plan.columns.len())
+                .map(|field| self.query.cell(field, *seq, row).map(Cow::into_owned).ok())
+                .collect()
+        };
+        self.rows.iter().map(cells).collect()
+    }
+
+    /// How the rows were found, for EXPLAIN.
+    pub fn explanation(&self) -> String {
+        let Trace {
+            via,
+            is_sorted,
+            rows_read,
+        } = &self.trace;
+        let mut parts = vec![format!("DirectRead: table={}", self.plan.tables[0].def.id)];
+        parts.push(
+            via.as_ref()
+                .map_or_else(|| "scan".to_owned(), ToString::to_string),
+        );
+        parts.extend(is_sorted.then(|| "in order".to_owned()));
+        parts.extend(
+            self.plan.tables[1..]
+                .iter()
+                .map(|table| format!("joined_by_key={}", table.def.id)),
+        );
+        format!("{}, rows_read={rows_read}", parts.join(", "))
+    }
+}

@@ -1,0 +1,318 @@
+//! Reads the rows that a plain query needs: along a key or index in its order, from a list, or by a scan. It runs on a thread
+//! that every request shares, so it gives up when rows or bytes become too many.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+
+use kalam_engine::Table;
+use kalam_link_core::{ErrorCode, SeqId};
+use kalam_model::{Restriction, Row, RowKey, SeqRange, TableOptions};
+use kalam_sql::plain::{BoundQuery, Needed, RowOrder};
+use kalam_store::{Direction, Finder, FirstRows, Route, SliceReader, Via, cold, key};
+
+use crate::error::Error;
+
+/// Memory of the rows that are read.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Rows of a scan that are joined and judged together.
+const SCANNED_AT_ONCE: usize = 256;
+
+/// Why there are no rows.
+pub(super) enum Stop {
+    ForPlanner,
+    Failed(Error),
+}
+
+impl From<kalam_sql::Error> for Stop {
+    fn from(_: kalam_sql::Error) -> Self {
+        Self::ForPlanner
+    }
+}
+
+impl From<kalam_store::Error> for Stop {
+    fn from(error: kalam_store::Error) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// What was done.
+#[derive(Default)]
+pub(super) struct Trace {
+    /// `None` is a scan.
+    pub via: Option<Via>,
+    pub is_sorted: bool,
+    /// Of all tables.
+    pub rows_read: usize,
+}
+
+/// The seqs that a scan goes through.
+#[derive(Clone, Copy)]
+enum Scannable {
+    All(SeqRange),
+    /// If these do not have enough rows, the planner looks further.
+    Newest(SeqRange),
+}
+
+type Rows = Vec<(SeqId, Row)>;
+
+pub(super) struct Gatherer<'a, 'q> {
+    /// Not shared, so that the future can move between threads.
+    query: &'a mut BoundQuery<'q>,
+    /// One for each table.
+    readers: &'a [SliceReader],
+    rows_max: usize,
+    bytes_left: usize,
+    passed: Rows,
+    trace: Trace,
+}
+
+impl<'a, 'q> Gatherer<'a, 'q> {
+    pub fn new(query: &'a mut BoundQuery<'q>, readers: &'a [SliceReader], rows_max: usize) -> Self {
+        Self {
+            query,
+            readers,
+            rows_max,
+            bytes_left: BYTES_MAX,
+            passed: Vec::new(),
+            trace: Trace::default(),
+        }
+    }
+
+    /// The rows that pass, as far as the result needs them. `table` is the first one, of which `columns` are read.
+    pub async fn gather(mut self, table: &Table, columns: &[usize]) -> Result<(Rows, Trace), Stop> {
+        let Needed {
+            restrictions,
+            order,
+            rows,
+        } = self.query.needed(&table.def);
+        let finder = Finder {
+            reader: &self.readers[0],
+            indexes: &table.indexes,
+            restrictions: &restrictions,
+        };
+        let seqs = Restriction::seqs(&restrictions, &table.def);
+        let route = match &order {
+            RowOrder::Columns(order) if rows <= self.rows_max => {
+                finder.first(order, rows, self.rows_max)?
+            }
+            _ => finder
+                .list(self.rows_max)?
+                .map_or(Route::Scan, Route::Listed),
+        };
+        let (direction, enough) = match order {
+            RowOrder::OldestFirst => (Direction::Forward, rows),
+            RowOrder::NewestFirst => (Direction::Reverse, rows),
+            RowOrder::Columns(_) => (Direction::Forward, usize::MAX),
+        };
+        match route {
+            Route::Sorted(first) => self.walk(*first).await?,
+            Route::Listed(listed) => {
+                let mut listed_seqs: Vec<_> = listed
+                    .seqs
+                    .iter()
+                    .copied()
+                    .filter(|seq| seqs.contains(*seq))
+                    .collect();
+                if direction == Direction::Reverse {
+                    listed_seqs.reverse();
+                }
+                self.trace.via = Some(listed.via);
+                self.read_listed(&listed_seqs, enough).await?;
+            }
+            Route::Scan => {
+                self.scan(
+                    self.scannable(seqs, columns, direction, enough)?,
+                    direction,
+                    enough,
+                )
+                .await?
+            }
+        }
+        Ok((self.passed, self.trace))
+    }
+
+    async fn walk(&mut self, mut first: FirstRows) -> Result<(), Stop> {
+        loop {
+            let seqs = first.next_seqs()?;
+            if seqs.is_empty() {
+                (self.trace.via, self.trace.is_sorted) = (Some(first.via), true);
+                return Ok(());
+            }
+            let rows = self.live_rows(&seqs).await?;
+            for (seq, row) in self.joined(rows).await? {
+                if first.reaches(&row) && self.query.passes(seq, &row)? {
+                    first.count(&row);
+                    self.passed.push((seq, row));
+                }
+            }
+        }
+    }
+
+    async fn read_listed(&mut self, mut seqs: &[SeqId], enough: usize) -> Result<(), Stop> {
+        while !seqs.is_empty() && self.passed.len() < enough {
+            let (next, rest) = seqs.split_at(self.next_count(enough).min(seqs.len()));
+            let rows = self.live_rows(next).await?;
+            self.keep_passing(rows).await?;
+            seqs = rest;
+        }
+        Ok(())
+    }
+
+    /// How far a scan of `seqs` may go. The planner rules files out by their bounds and counts rows without them, so a scan reads
+    /// files only if it needs them anyway, or if they are small and near.
+    fn scannable(
+        &self,
+        seqs: SeqRange,
+        columns: &[usize],
+        direction: Direction,
+        enough: usize,
+    ) -> Result<Scannable, Stop> {
+        let segments = self.readers[0].segments(seqs)?;
+        let may_end_early = enough <= self.rows_max;
+        let are_cheap = segments.iter().map(|segment| segment.rows).sum::<u64>()
+            <= self.rows_max as u64
+            && segments
+                .iter()
+                .all(|segment| segment.place.storage == TableOptions::LOCAL_STORAGE);
+        if segments.is_empty()
+            || (!columns.is_empty()
+                && (are_cheap || (may_end_early && !self.query.has_conditions())))
+        {
+            Ok(Scannable::All(seqs))
+        } else if may_end_early && direction == Direction::Reverse {
+            Ok(Scannable::Newest(cold::hot_part(seqs, &segments)))
+        } else {
+            Err(Stop::ForPlanner)
+        }
+    }
+
+    async fn scan(
+        &mut self,
+        scannable: Scannable,
+        direction: Direction,
+        enough: usize,
+    ) -> Result<(), Stop> {
+        let (Scannable::All(seqs) | Scannable::Newest(seqs)) = scannable;
+        let mut scan = self.readers[0].rows(seqs, direction)?;
+        while self.passed.len() < enough {
+            let count = self.next_count(enough).min(SCANNED_AT_ONCE);
+            let mut rows = Vec::with_capacity(count);
+            while rows.len() < count
+                && let Some((seq, row)) = scan.next().await.map_err(unreadable)?
+            {
+                self.spend(1, row.memory_bytes())?;
+                rows.push((seq, row));
+            }
+            if rows.is_empty() {
+                return if matches!(scannable, Scannable::All(_)) {
+                    Ok(())
+                } else {
+                    Err(Stop::ForPlanner)
+                };
+            }
+            self.keep_passing(rows).await?;
+        }
+        Ok(())
+    }
+
+    /// Those that are missing, and as many as were read in vain so far.
+    const fn next_count(&self, enough: usize) -> usize {
+        (enough - self.passed.len()).saturating_add(self.trace.rows_read - self.passed.len())
+    }
+
+    async fn keep_passing(&mut self, rows: Rows) -> Result<(), Stop> {
+        self.passed.reserve(rows.len());
+        for (seq, row) in self.joined(rows).await? {
+            if self.query.passes(seq, &row)? {
+                self.passed.push((seq, row));
+            }
+        }
+        Ok(())
+    }
+
+    /// The rows with the columns of all tables, but for those that a join leaves out.
+    async fn joined(&mut self, mut rows: Rows) -> Result<Rows, Stop> {
+        for join in 0..self.readers.len() - 1 {
+            let (places, seqs) = self.find_partners(join, &rows)?;
+            let partners = self.read(join + 1, &seqs).await?;
+            for ((seq, mut row), place) in std::mem::take(&mut rows).into_iter().zip(places) {
+                let partner = place.and_then(|place| partners[place].as_ref());
+                if self.query.join(join, seq, &mut row, partner)? {
+                    self.spend(0, row.memory_bytes())?;
+                    rows.push((seq, row));
+                }
+            }
+        }
+        Ok(rows)
+    }
+
+    /// For each row the place of its partner among the seqs, each of which comes once.
+    fn find_partners(
+        &self,
+        join: usize,
+        rows: &Rows,
+    ) -> Result<(Vec<Option<usize>>, Vec<SeqId>), Stop> {
+        let (mut places, mut seqs, mut known) = (
+            Vec::with_capacity(rows.len()),
+            Vec::new(),
+            HashMap::<RowKey, _>::new(),
+        );
+        for (seq, row) in rows {
+            let key = self
+                .query
+                .partner_key(join, *seq, row)?
+                .and_then(|values| key::encode_key(&Vec::from_iter(&values)));
+            places.push(match key.map(|key| known.entry(key)) {
+                None => None,
+                Some(Entry::Occupied(entry)) => *entry.get(),
+                Some(Entry::Vacant(entry)) => {
+                    let partner = self.readers[join + 1].seq_of(entry.key())?;
+                    seqs.extend(partner);
+                    *entry.insert(partner.map(|_| seqs.len() - 1))
+                }
+            });
+        }
+        Ok((places, seqs))
+    }
+
+    /// Of the first table.
+    async fn live_rows(&mut self, seqs: &[SeqId]) -> Result<Rows, Stop> {
+        let mut rows = Vec::with_capacity(seqs.len());
+        rows.extend(
+            seqs.iter()
+                .zip(self.read(0, seqs).await?)
+                .filter_map(|(seq, row)| Some((*seq, row?))),
+        );
+        Ok(rows)
+    }
+
+    async fn read(&mut self, table: usize, seqs: &[SeqId]) -> Result<Vec<Option<Row>>, Stop> {
+        self.spend(seqs.len(), 0)?;
+        let rows = self.readers[table]
+            .rows_at(seqs, self.bytes_left)
+            .await
+            .map_err(unreadable)?
+            .ok_or(Stop::ForPlanner)?;
+        self.spend(0, rows.iter().flatten().map(Row::memory_bytes).sum())?;
+        Ok(rows)
+    }
+
+    fn spend(&mut self, rows: usize, bytes: usize) -> Result<(), Stop> {
+        self.trace.rows_read += rows;
+        if self.trace.rows_read > self.rows_max || bytes > self.bytes_left {
+            return Err(Stop::ForPlanner);
+        }
+        self.bytes_left -= bytes;
+        Ok(())
+    }
+}
+
+/// The planner may not need a file that is damaged or missing.
+fn unreadable(error: kalam_store::Error) -> Stop {
+    if error.code() == ErrorCode::DataCorrupt {
+        Stop::ForPlanner
+    } else {
+        error.into()
+    }
+}

@@ -1,0 +1,179 @@
+//! Finds the joins of a plan in which one scan can tell another which rows to read: see [`Partner`](super::partner::Partner).
+
+use std::sync::Arc;
+
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::physical_expr::PhysicalExprRef;
+use datafusion::physical_expr::expressions::{CastExpr, Column};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::joins::HashJoinExec;
+use datafusion::physical_plan::limit::GlobalLimitExec;
+use datafusion::physical_plan::projection::ProjectionExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::{ExecutionPlan, replace_children_if_necessary};
+
+use super::TableScan;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// The rule. It comes first, while plans have the form of their queries.
+#[derive(Debug)]
+pub(crate) struct IndexJoins;
+
+/// The scan that a column comes from.
+struct Origin<'a> {
+    scan: &'a TableScan,
+    column: usize,
+    /// Which child leads to it, from the scan upwards.
+    way: Vec<usize>,
+    /// Whether a row that the scan leaves out only takes away the rows above that have its value.
+    may_skip_rows: bool,
+}
+
+impl PhysicalOptimizerRule for IndexJoins {
+    fn name(&self) -> &'static str {
+        "index_joins"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+
+    /// Upwards and then downwards, so that a small table narrows a chain of joins from either end.
+    fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
+        let narrow = |node: Plan| {
+            Ok(narrowed(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes))
+        };
+        Ok(plan.transform_up(narrow)?.data.transform_down(narrow)?.data)
+    }
+}
+
+fn narrowed(node: &Plan) -> Result<Option<Plan>> {
+    let Some(join) = node.downcast_ref::<HashJoinExec>() else {
+        return Ok(None);
+    };
+    // The sides whose rows count only if they have a partner.
+    let sides: &[usize] = match join.join_type() {
+        _ if join.null_aware || join.null_equality() == NullEquality::NullEqualsNull => &[],
+        JoinType::Inner | JoinType::LeftSemi | JoinType::RightSemi => &[1, 0],
+        JoinType::Left | JoinType::LeftAnti | JoinType::LeftMark => &[1],
+        JoinType::Right | JoinType::RightAnti | JoinType::RightMark => &[0],
+        JoinType::Full => &[],
+    };
+    for (left, right) in join.on() {
+        let (Some(left), Some(right)) =
+            (origin_of(join.left(), left), origin_of(join.right(), right))
+        else {
+            continue;
+        };
+        let origins = [left, right];
+        for &side in sides {
+            let (own, other) = (&origins[side], &origins[1 - side]);
+            if own.may_skip_rows
+                && let Some(scan) =
+                    own.scan
+                        .scan
+                        .joined(own.column, &other.scan.scan, other.column)?
+            {
+                return replaced(
+                    node,
+                    &[&own.way[..], &[side]].concat(),
+                    Arc::new(TableScan::new(scan, None)?),
+                )
+                .map(Some);
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// `expr` is a column of `plan`, or one of integers that is made wider.
+fn origin_of<'a>(plan: &'a Plan, expr: &PhysicalExprRef) -> Option<Origin<'a>> {
+    let is_integer = |expr: &PhysicalExprRef| {
+        expr.data_type(&plan.schema())
+            .is_ok_and(|found| found.is_integer())
+    };
+    match expr.downcast_ref::<CastExpr>() {
+        Some(cast) if is_integer(expr) && is_integer(cast.expr()) => origin_of(plan, cast.expr()),
+        _ => origin(plan, expr.downcast_ref::<Column>()?.index()),
+    }
+}
+
+fn origin(plan: &Plan, column: usize) -> Option<Origin<'_>> {
+    if let Some(scan) = plan.downcast_ref::<TableScan>() {
+        return Some(Origin {
+            scan,
+            column,
+            way: Vec::new(),
+            may_skip_rows: scan.limit.is_none(),
+        });
+    }
+    let (child, mut found) = if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
+        (
+            0,
+            origin_of(projection.input(), &projection.expr()[column].expr)?,
+        )
+    } else if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
+        origin_in_join(join, column)?
+    } else if let Some(filter) = plan.downcast_ref::<FilterExec>() {
+        (
+            0,
+            origin(
+                filter.input(),
+                filter
+                    .projection()
+                    .as_ref()
+                    .map_or(column, |columns| columns[column]),
+            )?,
+        )
+    } else if plan.is::<SortExec>() || plan.is::<GlobalLimitExec>() {
+        (
+            0,
+            Origin {
+                may_skip_rows: false,
+                ..origin(plan.children()[0], column)?
+            },
+        )
+    } else {
+        return None;
+    };
+    found.way.push(child);
+    found.may_skip_rows &= plan.fetch().is_none();
+    Some(found)
+}
+
+fn origin_in_join(join: &HashJoinExec, column: usize) -> Option<(usize, Origin<'_>)> {
+    let column = join
+        .projection
+        .as_ref()
+        .map_or(column, |columns| columns[column]);
+    match (
+        join.join_type(),
+        column.checked_sub(join.left().schema().fields().len()),
+    ) {
+        (JoinType::Inner | JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti, None) => {
+            Some((0, origin(join.left(), column)?))
+        }
+        (JoinType::Inner, Some(column)) => Some((1, origin(join.right(), column)?)),
+        (JoinType::Left, Some(column)) => Some((
+            1,
+            Origin {
+                may_skip_rows: false,
+                ..origin(join.right(), column)?
+            },
+        )),
+        _ => None,
+    }
+}
+
+fn replaced(plan: &Plan, way: &[usize], scan: Plan) -> Result<Plan> {
+    let Some((&child, rest)) = way.split_last() else {
+        return Ok(scan);
+    };
+    let mut children: Vec<_> = plan.children().into_iter().cloned().collect();
+    children[child] = replaced(&children[child], rest, scan)?;
+    replace_children_if_necessary(Arc::clone(plan), children)
+}

@@ -1,0 +1,217 @@
+//! Random queries give the same columns, rows and errors directly and through the planner, with indexes and without, hot and cold.
+//!
+//! `KALAMDB_LONG_TESTS=1` runs 100,000.
+
+mod generator;
+
+use kalam_link_core::ServerError;
+use kalam_link_core::http::SqlRequest;
+use serde_json::Value as Json;
+
+use crate::exec_support::{alice, root, send};
+use crate::plan_support::Db;
+use generator::{Generator, Query};
+
+/// Of each of the two tests.
+const QUERIES: u64 = 1_500;
+const QUERIES_LONG: u64 = 50_000;
+
+/// Queries of one database, which is written to after every few.
+const PER_WORLD: u64 = 250;
+const PER_WRITE: u64 = 10;
+
+/// Two namespaces with the same rows.
+const BARE: &str = "bare";
+const INDEXED: &str = "indexed";
+
+#[tokio::test]
+async fn both_engines_agree_with_and_without_indexes() {
+    check(0, None).await;
+}
+
+#[tokio::test]
+async fn i15_both_engines_agree_over_hot_cold_and_dead_rows() {
+    check(1 << 32, Some("STORAGE FLUSH ALL IN indexed")).await;
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    with_rows: u64,
+    errors: u64,
+    explained: u64,
+    direct: u64,
+    direct_by_index: u64,
+    planned_by_index: u64,
+    planned_by_partner: u64,
+}
+
+#[expect(clippy::print_stdout, reason = "says what the queries have covered")]
+async fn check(first_seed: u64, flush: Option<&str>) {
+    let queries = std::env::var_os("KALAMDB_LONG_TESTS").map_or(QUERIES, |_| QUERIES_LONG);
+    let (mut counts, mut differences) = (Counts::default(), Vec::new());
+    for seed in first_seed..first_seed + queries / PER_WORLD {
+        let mut generator = Generator::new(seed);
+        let world = World::new(&mut generator, flush).await;
+        for number in 0..PER_WORLD {
+            let query = generator.query();
+            differences.extend(
+                world
+                    .compare(&query, &mut counts)
+                    .await
+                    .map(|difference| format!("world {seed}: {query:?}\n{difference}")),
+            );
+            if number % PER_WRITE == 0 {
+                world.explain(&query, &mut counts).await;
+                world.write(&generator.write()).await;
+            }
+        }
+    }
+    println!("{queries} queries: {counts:?}");
+    assert!(
+        differences.is_empty(),
+        "{} differ:\n{}",
+        differences.len(),
+        differences.join("\n\n")
+    );
+    assert!(counts.with_rows > queries / 2 && counts.direct > counts.explained / 2);
+    assert!(
+        [
+            counts.errors,
+            counts.direct_by_index,
+            counts.planned_by_index,
+            counts.planned_by_partner
+        ]
+        .iter()
+        .all(|count| *count > 0)
+    );
+}
+
+struct World {
+    direct: Db,
+    /// Gives up in the middle of many queries.
+    impatient: Db,
+    planner: Db,
+}
+
+impl World {
+    async fn new(generator: &mut Generator, flush: Option<&str>) -> Self {
+        let direct = Db::open();
+        let world = Self {
+            impatient: direct.with_direct_rows(20),
+            planner: direct.with_direct_rows(0),
+            direct,
+        };
+        let (db, tables) = (&world.direct, generator.tables());
+        for namespace in [BARE, INDEXED] {
+            db.run(
+                &root(),
+                &format!("CREATE NAMESPACE {namespace}; USE {namespace}; {tables}"),
+            )
+            .await;
+        }
+        // Rows of another user, which no query may see. Some indexes are older than a row, and some are newer.
+        db.run(
+            &root(),
+            &format!("USE {INDEXED}; {}", generator.insert("t", 20).sql),
+        )
+        .await;
+        for _ in 0..3 {
+            if let Some(flush) = flush {
+                db.run(&root(), flush).await;
+            }
+            for (table, rows) in [("t", 40), ("u", 3)] {
+                world.write(&generator.insert(table, rows)).await;
+            }
+            for table in ["t", "t", "t", "u"] {
+                db.run(
+                    &root(),
+                    &format!("USE {INDEXED}; {}", generator.index(table)),
+                )
+                .await;
+            }
+        }
+        world
+    }
+
+    async fn write(&self, write: &Query) {
+        let expected = ask(&self.planner, BARE, write).await;
+        assert!(expected.is_ok(), "{write:?}: {expected:?}");
+        assert_eq!(
+            ask(&self.direct, INDEXED, write).await,
+            expected,
+            "{write:?}"
+        );
+    }
+
+    async fn compare(&self, query: &Query, counts: &mut Counts) -> Option<String> {
+        let expected = ask(&self.planner, BARE, query).await;
+        counts.errors += u64::from(expected.is_err());
+        counts.with_rows += u64::from(
+            expected
+                .as_ref()
+                .is_ok_and(|answer| answer["row_count"] != 0),
+        );
+        for (name, db, namespace) in [
+            ("direct", &self.direct, BARE),
+            ("direct", &self.direct, INDEXED),
+            ("impatient", &self.impatient, INDEXED),
+            ("planner", &self.planner, INDEXED),
+        ] {
+            let found = ask(db, namespace, query).await;
+            if found != expected {
+                let shown = |answer: Result<Json, ServerError>| {
+                    answer.map_or_else(
+                        |error| error.message,
+                        |answer| format!("{} {}", answer["schema"], answer["rows"]),
+                    )
+                };
+                return Some(format!(
+                    "  planner, {BARE}: {}\n  {name}, {namespace}: {}",
+                    shown(expected),
+                    shown(found)
+                ));
+            }
+        }
+        None
+    }
+
+    async fn explain(&self, query: &Query, counts: &mut Counts) {
+        let explain = Query {
+            sql: format!("EXPLAIN {}", query.sql),
+            params: query.params.clone(),
+            has_order: true,
+        };
+        let Ok(plans) = ask(&self.direct, INDEXED, &explain).await else {
+            return;
+        };
+        let has = |row: usize, part| {
+            u64::from(
+                plans["rows"][row][1]
+                    .as_str()
+                    .is_some_and(|plan| plan.contains(part)),
+            )
+        };
+        counts.explained += 1;
+        counts.planned_by_index += has(1, "index=");
+        counts.planned_by_partner += has(1, " for ");
+        counts.direct += has(2, "DirectRead");
+        counts.direct_by_index += has(2, "index=");
+    }
+}
+
+async fn ask(db: &Db, namespace: &str, query: &Query) -> Result<Json, ServerError> {
+    let request = SqlRequest {
+        sql: query.sql.clone(),
+        params: Some(query.params.clone()),
+        namespace_id: Some(namespace.to_owned()),
+        ..SqlRequest::default()
+    };
+    let mut answer =
+        serde_json::from_str::<Json>(&send(db, &alice(), &request).await?).unwrap()[0].take();
+    if !query.has_order
+        && let Some(rows) = answer["rows"].as_array_mut()
+    {
+        rows.sort_by_cached_key(Json::to_string);
+    }
+    Ok(answer)
+}

@@ -1,0 +1,134 @@
+//! CREATE INDEX, DROP INDEX and SHOW INDEXES.
+
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::input::Input;
+use crate::statement::{IfExists, TableRef};
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum IndexStatement {
+    Create(CreateIndex),
+    Drop {
+        index: TableRef,
+        if_exists: IfExists,
+    },
+    Show {
+        table: Option<TableRef>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreateIndex {
+    /// `None` leaves the name to the server.
+    pub name: Option<String>,
+    pub if_exists: IfExists,
+    pub is_unique: bool,
+    pub table: TableRef,
+    pub columns: Vec<IndexedName>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct IndexedName {
+    pub name: String,
+    pub is_descending: bool,
+}
+
+/// `None`, and nothing is read, if the statement is of another kind. CONCURRENTLY says what holds without it too.
+pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<IndexStatement>, Error> {
+    Ok(Some(
+        if input.is("CREATE INDEX") || input.is("CREATE UNIQUE") {
+            IndexStatement::Create(create(input)?)
+        } else if input.eat("DROP INDEX") {
+            input.eat("CONCURRENTLY");
+            IndexStatement::Drop {
+                if_exists: input.if_exists(),
+                index: input.table("the name of an index")?,
+            }
+        } else if input.eat("SHOW INDEXES") || input.eat("SHOW INDEX") {
+            let names_table = ["FOR TABLE", "FOR", "FROM", "ON"]
+                .into_iter()
+                .any(|words| input.eat(words));
+            IndexStatement::Show {
+                table: names_table
+                    .then(|| input.table("the name of a table"))
+                    .transpose()?,
+            }
+        } else {
+            return Ok(None);
+        },
+    ))
+}
+
+fn create(input: &mut Input<'_>) -> Result<CreateIndex, Error> {
+    input.expect("CREATE")?;
+    let is_unique = input.eat("UNIQUE");
+    input.expect("INDEX")?;
+    input.eat("CONCURRENTLY");
+    let if_exists = input.if_not_exists();
+    let name = (!input.is("ON"))
+        .then(|| input.new_name("the name of an index"))
+        .transpose()?;
+    if *input.token() == Token::Period {
+        return Err(Error::Invalid {
+            message: "an index lies in the namespace of its table".to_owned(),
+            hint: Some("write CREATE INDEX name ON namespace.table (column)"),
+        });
+    }
+    input.expect("ON")?;
+    let table = input.table("the name of a table")?;
+    input.eat("USING BTREE");
+    if input.is("USING") {
+        return Err(Error::unsupported("an index of another kind than BTREE"));
+    }
+    input.expect_token(&Token::LParen)?;
+    let columns = input.comma_separated(column)?;
+    input.expect_token(&Token::RParen)?;
+    refuse(
+        input,
+        &[
+            "WHERE",
+            "INCLUDE",
+            "NULLS NOT DISTINCT",
+            "WITH",
+            "TABLESPACE",
+        ],
+    )?;
+    Ok(CreateIndex {
+        name,
+        if_exists,
+        is_unique,
+        table,
+        columns,
+    })
+}
+
+fn column(input: &mut Input<'_>) -> Result<IndexedName, Error> {
+    if (0..2).any(|n| input.parser.peek_nth_token_ref(n).token == Token::LParen) {
+        return Err(Error::UnsupportedClause {
+            clause: "an index of an expression".to_owned(),
+            hint: Some("keep its value in a column, and index that"),
+        });
+    }
+    let name = input.name("the name of a column")?;
+    let is_descending = !input.eat("ASC") && input.eat("DESC");
+    input.eat(if is_descending {
+        "NULLS FIRST"
+    } else {
+        "NULLS LAST"
+    });
+    refuse(input, &["NULLS FIRST", "NULLS LAST", "COLLATE"])?;
+    Ok(IndexedName {
+        name,
+        is_descending,
+    })
+}
+
+fn refuse(input: &Input<'_>, clauses: &[&str]) -> Result<(), Error> {
+    clauses
+        .iter()
+        .find(|words| input.is(words))
+        .map_or(Ok(()), |words| {
+            Err(Error::unsupported(format!("{words} in CREATE INDEX")))
+        })
+}

@@ -1,0 +1,316 @@
+//! A plain query with the values of one execution in it: says which rows to read, judges them and makes the result of them.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
+use kalam_link_core::{DataType, SeqId, Value};
+use kalam_model::{Allowed, OrderColumn, Restriction, Row, TableDef};
+use serde_json::Value as Json;
+
+use super::{Aggregate, JoinKind, PlainQuery, Written};
+use crate::error::Error;
+use crate::eval::Context;
+use crate::eval::effort::Effort;
+use crate::expr::settle::Settle;
+use crate::expr::{EvalContext, Node, RowValues, Typed};
+use crate::limit::Limit;
+use crate::point_filter::{KeyPart, equal_key};
+use crate::restrictions::restrictions;
+
+/// One execution of a [`PlainQuery`].
+pub struct BoundQuery<'a> {
+    query: &'a PlainQuery,
+    outputs: Vec<Typed>,
+    joins: Vec<BoundJoin>,
+    filter: Option<Typed>,
+    order_values: Vec<Typed>,
+    offset: usize,
+    /// Rows of the result and those before it.
+    end: usize,
+    /// For all rows together: they are judged on a thread that every request shares.
+    effort: Effort,
+}
+
+struct BoundJoin {
+    on: Typed,
+    key: Vec<(Typed, DataType)>,
+}
+
+/// Which rows of the first table make the result.
+#[derive(Debug)]
+pub struct Needed {
+    pub restrictions: Vec<Restriction>,
+    pub order: RowOrder,
+    /// So many of those that pass, from the beginning of the order.
+    pub rows: usize,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum RowOrder {
+    OldestFirst,
+    NewestFirst,
+    /// Positions beyond the table's columns are values that no key has.
+    Columns(Vec<OrderColumn>),
+}
+
+fn text_bytes(parameter: &Json) -> usize {
+    match parameter {
+        Json::String(text) => text.len(),
+        Json::Array(_) | Json::Object(_) => parameter.to_string().len(),
+        _ => 0,
+    }
+}
+
+fn for_planner(what: &str) -> Error {
+    Error::NotSimple(what.to_owned())
+}
+
+impl PlainQuery {
+    pub fn bind(&self, context: &EvalContext<'_>) -> Result<BoundQuery<'_>, Error> {
+        let text_bytes = context.params.iter().map(text_bytes).max().unwrap_or(0);
+        // Each place that names a parameter gets a copy of it.
+        if context.rounded.is_some() || text_bytes.saturating_mul(self.nodes) > Effort::TINY {
+            return Err(for_planner("these parameters"));
+        }
+        let settle = |expr: &Written| match &expr.ast {
+            Some(ast) => Settle {
+                params: context.params,
+                user: context.user,
+                now: Some(context.now),
+                ast,
+            }
+            .value(expr.root.clone()),
+            None => Ok(expr.root.clone()),
+        };
+        let condition = |expr| {
+            Some(settle(expr)?)
+                .filter(|root| root.ty.may_be_boolean())
+                .ok_or_else(|| for_planner("the condition"))
+        };
+        let value = |expr: &Written| {
+            Some(settle(expr)?)
+                .filter(|root| root.ty == expr.root.ty)
+                .ok_or_else(|| for_planner("the type"))
+        };
+        let count = |limit: Limit| {
+            limit
+                .rows(context.params)
+                .and_then(|rows| u32::try_from(rows).ok())
+                .map(|rows| rows as usize)
+                .ok_or_else(|| for_planner("the limit"))
+        };
+        let mut joins = Vec::with_capacity(self.joins.len());
+        for join in &self.joins {
+            let on = condition(&join.on)?;
+            let key = join
+                .key_values(&on)
+                .ok_or_else(|| for_planner("the join"))?;
+            joins.push(BoundJoin {
+                key: key
+                    .into_iter()
+                    .map(|(value, data_type)| (value.clone(), data_type))
+                    .collect(),
+                on,
+            });
+        }
+        let offset = self.offset.map_or(Ok(0), count)?;
+        Ok(BoundQuery {
+            query: self,
+            outputs: self.outputs.iter().map(value).collect::<Result<_, _>>()?,
+            joins,
+            filter: self.filter.as_ref().map(condition).transpose()?,
+            order_values: self
+                .order_values
+                .iter()
+                .map(value)
+                .collect::<Result<_, _>>()?,
+            offset,
+            end: self
+                .limit
+                .map_or(Ok(usize::MAX), count)?
+                .saturating_add(offset),
+            effort: Effort::new(Effort::SMALL),
+        })
+    }
+}
+
+impl BoundQuery<'_> {
+    /// `table` is the first one.
+    #[must_use]
+    pub fn needed(&self, table: &TableDef) -> Needed {
+        let mut restrictions = self
+            .filter
+            .as_ref()
+            .map(|filter| restrictions(filter, table))
+            .unwrap_or_default();
+        let (order, rows) = match (&self.query.aggregates[..], &self.outputs[0].node) {
+            // The least or greatest value is that of the first row in its order.
+            ([extreme @ (Aggregate::Min | Aggregate::Max)], &Node::Column(column))
+                if column < table.columns.len() =>
+            {
+                restrictions.push(Restriction {
+                    column,
+                    allowed: Allowed::NotNull,
+                });
+                (
+                    RowOrder::Columns(vec![OrderColumn {
+                        column,
+                        is_descending: *extreme == Aggregate::Max,
+                        nulls_first: false,
+                    }]),
+                    1,
+                )
+            }
+            ([Aggregate::Max], Node::Seq) => (RowOrder::NewestFirst, 1),
+            _ => (self.row_order(), self.end),
+        };
+        Needed {
+            restrictions,
+            order,
+            rows,
+        }
+    }
+
+    fn row_order(&self) -> RowOrder {
+        let Some(first) = self.query.order.first() else {
+            return RowOrder::OldestFirst;
+        };
+        match first
+            .column
+            .checked_sub(self.query.width)
+            .map(|at| &self.order_values[at].node)
+        {
+            Some(Node::Seq) if first.is_descending => RowOrder::NewestFirst,
+            Some(Node::Seq) => RowOrder::OldestFirst,
+            _ => RowOrder::Columns(self.query.order.clone()),
+        }
+    }
+
+    #[must_use]
+    pub const fn has_conditions(&self) -> bool {
+        self.filter.is_some() || !self.joins.is_empty()
+    }
+
+    /// The key of a row's partner in a join; `None` if it can have none. The row has the columns of the tables before.
+    pub fn partner_key(
+        &self,
+        join: usize,
+        seq: SeqId,
+        row: &Row,
+    ) -> Result<Option<Vec<Value>>, Error> {
+        let part = |(value, data_type): &(Typed, DataType)| match equal_key(
+            self.eval(value, seq, row)?.into_owned(),
+            *data_type,
+        ) {
+            KeyPart::Equals(value) => Ok(Some(value)),
+            KeyPart::Never => Ok(None),
+            KeyPart::Unsure => Err(for_planner("the key")),
+        };
+        self.joins[join].key.iter().map(part).collect()
+    }
+
+    /// Adds the columns of a join's table to a row. False if the join leaves the row out.
+    pub fn join(
+        &self,
+        join: usize,
+        seq: SeqId,
+        row: &mut Row,
+        partner: Option<&Row>,
+    ) -> Result<bool, Error> {
+        let joins = &self.query.joins;
+        if let Some(partner) = partner {
+            row.0.extend_from_slice(&partner.0);
+            if self.holds(&self.joins[join].on, seq, row)? {
+                return Ok(true);
+            }
+            row.0.truncate(joins[join].offset);
+        }
+        row.0.resize(
+            joins
+                .get(join + 1)
+                .map_or(self.query.width, |next| next.offset),
+            Value::Null,
+        );
+        Ok(joins[join].kind == JoinKind::Left)
+    }
+
+    /// Whether a row with the columns of all tables passes the filter.
+    pub fn passes(&self, seq: SeqId, row: &Row) -> Result<bool, Error> {
+        self.filter
+            .as_ref()
+            .map_or(Ok(true), |filter| self.holds(filter, seq, row))
+    }
+
+    /// Makes the rows of the result, in their order, of those that have passed. Without ORDER BY they stay in their order.
+    pub fn finish(&self, mut rows: Vec<(SeqId, Row)>) -> Result<Vec<(SeqId, Row)>, Error> {
+        if !self.query.aggregates.is_empty() {
+            return Ok(vec![(SeqId::ZERO, self.aggregate(&rows)?)]);
+        }
+        for value in &self.order_values {
+            for (seq, row) in &mut rows {
+                let value = self.eval(value, *seq, row)?.into_owned();
+                row.0.push(value);
+            }
+        }
+        if !self.query.order.is_empty() {
+            rows.sort_by(|a, b| self.compare(a, b));
+        }
+        rows.truncate(self.end);
+        rows.drain(..self.offset.min(rows.len()));
+        Ok(rows)
+    }
+
+    /// One cell of a row that [`finish`](Self::finish) gave.
+    pub fn cell<'r>(
+        &'r self,
+        field: usize,
+        seq: SeqId,
+        row: &'r Row,
+    ) -> Result<Cow<'r, Value>, Error> {
+        if self.query.aggregates.is_empty() {
+            self.eval(&self.outputs[field], seq, row)
+        } else {
+            Ok(Cow::Borrowed(&row.0[field]))
+        }
+    }
+
+    fn aggregate(&self, rows: &[(SeqId, Row)]) -> Result<Row, Error> {
+        let result = |(aggregate, argument): (&Aggregate, _)| {
+            let mut result = aggregate.start();
+            for (seq, row) in rows {
+                aggregate.add(&mut result, &*self.eval(argument, *seq, row)?)?;
+            }
+            Ok(result)
+        };
+        self.query
+            .aggregates
+            .iter()
+            .zip(&self.outputs)
+            .map(result)
+            .collect::<Result<_, _>>()
+            .map(Row)
+    }
+
+    fn compare(&self, (a_seq, a): &(SeqId, Row), (b_seq, b): &(SeqId, Row)) -> Ordering {
+        self.query
+            .order
+            .iter()
+            .map(|term| term.compare(&a.0, &b.0))
+            .find(|order| order.is_ne())
+            .unwrap_or_else(|| a_seq.cmp(b_seq))
+    }
+
+    fn eval<'r>(&self, expr: &'r Typed, seq: SeqId, row: &'r Row) -> Result<Cow<'r, Value>, Error> {
+        expr.eval(
+            &RowValues::new(&row.0, seq),
+            Context::without_statement(&self.effort),
+        )
+    }
+
+    fn holds(&self, condition: &Typed, seq: SeqId, row: &Row) -> Result<bool, Error> {
+        Ok(condition.truth(
+            &RowValues::new(&row.0, seq),
+            Context::without_statement(&self.effort),
+        )? == Some(true))
+    }
+}

@@ -1,0 +1,174 @@
+//! Whether a query has only the clauses of a plain one. Every field of the syntax tree is named, so that a new clause of sqlparser
+//! cannot be overlooked.
+
+use sqlparser::ast::{
+    self, GroupByExpr, JoinConstraint, JoinOperator, SelectFlavor, SetExpr, TableFactor,
+};
+
+use crate::input::fold;
+use crate::statement::TableRef;
+
+/// A query that has nothing but tables, a projection, a filter, an order and a limit.
+pub struct Shape<'a> {
+    pub(super) query: &'a ast::Query,
+    pub(super) select: &'a ast::Select,
+    /// Each with its alias.
+    pub tables: Vec<(TableRef, Option<String>)>,
+    /// One for each table but the first, with its condition.
+    pub(super) joins: Vec<(JoinKind, &'a ast::Expr)>,
+}
+
+/// What becomes of a row without a partner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JoinKind {
+    /// It is left out.
+    Inner,
+    /// It gets NULLs.
+    Left,
+}
+
+impl<'a> Shape<'a> {
+    #[must_use]
+    pub fn of(query: &'a ast::Query) -> Option<Self> {
+        let select = plain_select(query)?;
+        let [from] = select.from.as_slice() else {
+            return None;
+        };
+        let mut shape = Self {
+            query,
+            select,
+            tables: vec![plain_table(&from.relation)?],
+            joins: Vec::new(),
+        };
+        for join in &from.joins {
+            let ast::Join {
+                relation,
+                global: false,
+                join_operator,
+            } = join
+            else {
+                return None;
+            };
+            let (kind, constraint) = match join_operator {
+                JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) => {
+                    (JoinKind::Inner, constraint)
+                }
+                JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => {
+                    (JoinKind::Left, constraint)
+                }
+                _ => return None,
+            };
+            let JoinConstraint::On(on) = constraint else {
+                return None;
+            };
+            shape.tables.push(plain_table(relation)?);
+            shape.joins.push((kind, on));
+        }
+        Some(shape)
+    }
+}
+
+/// Whether a wildcard has no EXCLUDE or the like.
+#[must_use]
+pub fn is_plain_wildcard(options: &ast::WildcardAdditionalOptions) -> bool {
+    *options == ast::WildcardAdditionalOptions::default()
+}
+
+fn plain_select(query: &ast::Query) -> Option<&ast::Select> {
+    let ast::Query {
+        with: None,
+        body,
+        order_by: _,
+        limit_clause: _,
+        fetch: None,
+        locks,
+        for_clause: None,
+        settings: None,
+        format_clause: None,
+        pipe_operators,
+    } = query
+    else {
+        return None;
+    };
+    let SetExpr::Select(select) = body.as_ref() else {
+        return None;
+    };
+    if !locks.is_empty() || !pipe_operators.is_empty() {
+        return None;
+    }
+    let ast::Select {
+        select_token: _,
+        optimizer_hints,
+        distinct: None,
+        select_modifiers: None,
+        top: None,
+        top_before_distinct: _,
+        projection: _,
+        exclude: None,
+        into: None,
+        from: _,
+        lateral_views,
+        prewhere: None,
+        selection: _,
+        connect_by,
+        group_by: GroupByExpr::Expressions(groups, modifiers),
+        cluster_by,
+        distribute_by,
+        sort_by,
+        having: None,
+        named_window,
+        qualify: None,
+        window_before_qualify: _,
+        value_table_mode: None,
+        flavor: SelectFlavor::Standard,
+    } = select.as_ref()
+    else {
+        return None;
+    };
+    let plain = optimizer_hints.is_empty()
+        && lateral_views.is_empty()
+        && connect_by.is_empty()
+        && groups.is_empty()
+        && modifiers.is_empty()
+        && cluster_by.is_empty()
+        && distribute_by.is_empty()
+        && sort_by.is_empty()
+        && named_window.is_empty();
+    plain.then_some(select)
+}
+
+fn plain_table(relation: &TableFactor) -> Option<(TableRef, Option<String>)> {
+    let TableFactor::Table {
+        name,
+        alias,
+        args: None,
+        with_hints,
+        version: None,
+        with_ordinality: false,
+        partitions,
+        json_path: None,
+        sample: None,
+        index_hints,
+    } = relation
+    else {
+        return None;
+    };
+    let renames = alias
+        .as_ref()
+        .is_some_and(|alias| !alias.columns.is_empty() || alias.at.is_some());
+    if renames || !with_hints.is_empty() || !partitions.is_empty() || !index_hints.is_empty() {
+        return None;
+    }
+    let mut parts = name
+        .0
+        .iter()
+        .map(|part| part.as_ident().map(fold))
+        .collect::<Option<Vec<_>>>()?;
+    let table = TableRef {
+        name: parts.pop()?,
+        namespace: parts.pop(),
+    };
+    parts
+        .is_empty()
+        .then(|| (table, alias.as_ref().map(|alias| fold(&alias.name))))
+}

@@ -1,0 +1,146 @@
+//! What a settled filter says about single columns, for keys and indexes.
+
+use std::cmp::Ordering;
+
+use kalam_link_core::{DataType, Value};
+use kalam_model::{Allowed, Restriction, TableDef};
+
+use crate::eval::Context;
+use crate::eval::compare::compare;
+use crate::eval::effort::Effort;
+use crate::expr::{Comparison, Letters, Node, RowValues, Typed};
+use crate::point_filter::{KeyPart, equal_key};
+
+/// Of the columns of `table`, which are the first ones of the rows that the filter judges.
+pub(crate) fn restrictions(filter: &Typed, table: &TableDef) -> Vec<Restriction> {
+    Reader {
+        table,
+        effort: Effort::new(Effort::TINY),
+    }
+    .condition(filter)
+}
+
+struct Reader<'a> {
+    table: &'a TableDef,
+    /// For all constants together.
+    effort: Effort,
+}
+
+impl Reader<'_> {
+    fn condition(&self, condition: &Typed) -> Vec<Restriction> {
+        let is = |input, value| self.restrict(input, |_| Some(Allowed::only(value)));
+        match &condition.node {
+            Node::And(operands) => operands
+                .iter()
+                .flat_map(|operand| self.condition(operand))
+                .collect(),
+            Node::Or(operands) => operands
+                .iter()
+                .map(|operand| self.condition(operand))
+                .reduce(|left, right| Restriction::either(left, &right))
+                .unwrap_or_default(),
+            Node::Column(_) => is(condition, Value::Boolean(true)),
+            Node::Is { input, truth } => is(input, truth.map_or(Value::Null, Value::Boolean)),
+            Node::IsNull(input) => is(input, Value::Null),
+            Node::Not(input) => match &input.node {
+                Node::IsNull(input) => self.restrict(input, |_| Some(Allowed::NotNull)),
+                _ => is(input, Value::Boolean(false)),
+            },
+            Node::Compare { operator, operands } => match &**operands {
+                [left, right] if left.reads_row() => self.comparison(left, *operator, right),
+                [left, right] => self.comparison(right, swapped(*operator), left),
+            },
+            Node::Between(operands) => {
+                let [input, low, high] = &**operands;
+                [
+                    self.comparison(input, Comparison::GreaterOrEqual, low),
+                    self.comparison(input, Comparison::LessOrEqual, high),
+                ]
+                .concat()
+            }
+            Node::InList { input, list } => {
+                self.restrict(input, |data_type| self.one_of(list, data_type))
+            }
+            Node::Like {
+                operands,
+                escape,
+                letters: Letters::Exact,
+            } => self.restrict(&operands[0], |data_type| {
+                match (data_type, self.constant(&operands[1])) {
+                    (DataType::Text, Some(Value::Text(pattern))) => {
+                        Allowed::like(&pattern, *escape)
+                    }
+                    _ => Vec::new(),
+                }
+            }),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Nothing unless `input` is a column, whose type `allowed` is told.
+    fn restrict<A: IntoIterator<Item = Allowed>>(
+        &self,
+        input: &Typed,
+        allowed: impl FnOnce(DataType) -> A,
+    ) -> Vec<Restriction> {
+        let width = self.table.columns.len();
+        match input.node {
+            Node::Column(column) if column < width => Restriction::all(self.table, column, allowed),
+            Node::Seq => Restriction::all(self.table, width, allowed),
+            _ => Vec::new(),
+        }
+    }
+
+    fn comparison(&self, input: &Typed, operator: Comparison, other: &Typed) -> Vec<Restriction> {
+        self.restrict(input, |data_type| match operator {
+            Comparison::Equal => self.one_of(std::slice::from_ref(other), data_type),
+            Comparison::NotEqual => None,
+            Comparison::Less => self.bound(other, data_type).map(Allowed::Below),
+            Comparison::LessOrEqual => self.bound(other, data_type).map(Allowed::AtMost),
+            Comparison::Greater => self.bound(other, data_type).map(Allowed::Above),
+            Comparison::GreaterOrEqual => self.bound(other, data_type).map(Allowed::AtLeast),
+        })
+    }
+
+    fn one_of(&self, list: &[Typed], data_type: DataType) -> Option<Allowed> {
+        let mut values = Vec::with_capacity(list.len());
+        for item in list {
+            match equal_key(self.constant(item)?, data_type) {
+                KeyPart::Equals(value) => values.push(value),
+                KeyPart::Never => {}
+                KeyPart::Unsure => return None,
+            }
+        }
+        Some(Allowed::OneOf(values))
+    }
+
+    /// A UUID is compared with a text as a text, so one in capitals is no bound.
+    fn bound(&self, other: &Typed, data_type: DataType) -> Option<Value> {
+        let constant = self.constant(other)?;
+        let KeyPart::Equals(value) = equal_key(constant.clone(), data_type) else {
+            return None;
+        };
+        (compare(&value, &constant) == Ok(Some(Ordering::Equal))).then_some(value)
+    }
+
+    fn constant(&self, expr: &Typed) -> Option<Value> {
+        if expr.reads_row() {
+            return None;
+        }
+        Some(
+            expr.eval(&RowValues::NONE, Context::without_statement(&self.effort))
+                .ok()?
+                .into_owned(),
+        )
+    }
+}
+
+const fn swapped(operator: Comparison) -> Comparison {
+    match operator {
+        Comparison::Equal | Comparison::NotEqual => operator,
+        Comparison::Less => Comparison::Greater,
+        Comparison::LessOrEqual => Comparison::GreaterOrEqual,
+        Comparison::Greater => Comparison::Less,
+        Comparison::GreaterOrEqual => Comparison::LessOrEqual,
+    }
+}

@@ -1,0 +1,156 @@
+//! The entries of secondary indexes. All of them are in RocksDB, beside the primary keys, wherever their rows lie.
+//!
+//! Every live row has an entry with its seq (I15). An entry whose seq is not that of its key counts for nothing: `apply` cannot
+//! read a cold row to find its old entry.
+
+use std::ops::ControlFlow;
+
+use kalam_model::{
+    IndexDef, IndexEntry, IndexNumber, IndexValues, Row, RowKey, TableDef, TableNumber,
+};
+
+use crate::batch::Batch;
+use crate::db::{Family, Reader};
+use crate::error::Error;
+use crate::hot;
+use crate::key::{self, Slice};
+
+/// Longest indexed values of one row in their encoded form.
+pub const VALUES_BYTES_MAX: usize = key::KEY_BYTES_MAX;
+
+/// The indexed values of a row of `table`.
+#[must_use]
+pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
+    let mut values = IndexValues {
+        bytes: Vec::with_capacity(32),
+        is_exclusive: index.is_unique,
+    };
+    for (column, position) in index.columns.iter().zip(index.positions(table)) {
+        key::push_indexed(&mut values.bytes, &row.0[position], *column);
+        values.is_exclusive &= !row.0[position].is_null();
+    }
+    values
+}
+
+/// Removes the entries of all slices.
+pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
+    hot::drop_number(batch, Family::Keys, TableNumber(index.0))
+}
+
+/// What one slice has in one index.
+pub struct Entries<'a> {
+    slice: &'a Slice,
+    prefix: Vec<u8>,
+}
+
+impl<'a> Entries<'a> {
+    #[must_use]
+    pub fn new(slice: &'a Slice, index: IndexNumber) -> Self {
+        Self {
+            slice,
+            prefix: slice.entries_prefix(index),
+        }
+    }
+
+    pub fn put(&self, batch: &mut Batch, entry: &IndexEntry) {
+        let key_bytes = u16::try_from(entry.key.0.len()).expect("longer keys are refused");
+        let value = key::joined(&hot::encode_seq(entry.seq), &key_bytes.to_be_bytes());
+        batch.put(
+            Family::Keys,
+            self.stored_key(&entry.values, &entry.key),
+            value,
+        );
+    }
+
+    pub fn remove(&self, batch: &mut Batch, values: &IndexValues, key: &RowKey) {
+        batch.delete(Family::Keys, self.stored_key(values, key));
+    }
+
+    /// Removes an entry, unless that of a newer version has taken its place.
+    pub fn remove_version(&self, batch: &mut Batch, entry: &IndexEntry) -> Result<(), Error> {
+        let key = self.stored_key(&entry.values, &entry.key);
+        if batch.read(Family::Keys, &key, |value| Ok(hot::split_seq(value)?.0))? == Some(entry.seq)
+        {
+            batch.delete(Family::Keys, key);
+        }
+        Ok(())
+    }
+
+    pub fn clear(&self, batch: &mut Batch) -> Result<(), Error> {
+        batch.delete_used_range(Family::Keys, key::prefix_range(&self.prefix))
+    }
+
+    pub fn counts(&self, reader: &impl Reader, entry: &IndexEntry) -> Result<bool, Error> {
+        Ok(hot::live_seq(reader, self.slice, &entry.key)? == Some(entry.seq))
+    }
+
+    /// The first entry with these values that counts, among those that `is_meant` takes.
+    pub fn find(
+        &self,
+        reader: &impl Reader,
+        values: &IndexValues,
+        is_meant: impl Fn(&IndexEntry) -> bool,
+    ) -> Result<Option<IndexEntry>, Error> {
+        let range = key::prefix_range(&key::joined(&self.prefix, &values.bytes));
+        let mut found = None;
+        reader.scan(Family::Keys, &range.start..&range.end, &mut |key, value| {
+            let entry = self.decode(key, value)?;
+            if is_meant(&entry) && self.counts(reader, &entry)? {
+                found = Some(entry);
+                return Ok(ControlFlow::Break(()));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(found)
+    }
+
+    /// The next `limit` entries, whether they count or not.
+    pub fn page(
+        &self,
+        reader: &impl Reader,
+        after: Option<&IndexEntry>,
+        limit: usize,
+    ) -> Result<Vec<IndexEntry>, Error> {
+        let from = after.map_or_else(
+            || self.prefix.clone(),
+            |last| key::prefix_end(&self.stored_key(&last.values, &last.key)),
+        );
+        let mut page = Vec::new();
+        reader.scan(
+            Family::Keys,
+            &from..&key::prefix_end(&self.prefix),
+            &mut |key, value| {
+                page.push(self.decode(key, value)?);
+                Ok(if page.len() < limit {
+                    ControlFlow::Continue(())
+                } else {
+                    ControlFlow::Break(())
+                })
+            },
+        )?;
+        Ok(page)
+    }
+
+    fn stored_key(&self, values: &IndexValues, key: &RowKey) -> Vec<u8> {
+        [&self.prefix[..], &values.bytes, &key.0].concat()
+    }
+
+    /// What is stored does not say whether the values are exclusive.
+    fn decode(&self, key: &[u8], value: &[u8]) -> Result<IndexEntry, Error> {
+        let (rest, (seq, key_bytes)) = (&key[self.prefix.len()..], hot::split_seq(value)?);
+        let values_bytes = key_bytes
+            .try_into()
+            .ok()
+            .and_then(|bytes| rest.len().checked_sub(u16::from_be_bytes(bytes).into()));
+        let (values, key) =
+            rest.split_at(values_bytes.ok_or(Error::corrupt("index entry", "has no primary key"))?);
+        Ok(IndexEntry {
+            values: IndexValues {
+                bytes: values.to_vec(),
+                is_exclusive: false,
+            },
+            key: RowKey(key.to_vec()),
+            seq,
+        })
+    }
+}
