@@ -182,11 +182,7 @@ impl<'a> Call<'a> {
             (JobStatus::Completed, _) => return Ok(info),
             (JobStatus::Cancelled, _) => (ErrorCode::SqlExecutionError, "was cancelled".to_owned()),
             // What a storage has answered is for administrators.
-            (_, Some((code, _)))
-                if !self.caller.role.is_admin() && *code != ErrorCode::ConstraintViolation =>
-            {
-                (*code, "failed".to_owned())
-            }
+            (_, Some((code, _))) if !self.caller.role.is_admin() => (*code, "failed".to_owned()),
             (JobStatus::Failed, Some((code, cause))) => (*code, format!("failed: {cause}")),
             (JobStatus::Retrying, Some((code, cause))) => {
                 (*code, format!("waits and tries again: {cause}"))

@@ -38,8 +38,8 @@ pub use key::Slice;
 pub use layout::{Layouts, widens};
 pub use row_codec::ColumnBuilders;
 pub use slice::{
-    Batches, Bounds, Columns, Filter, FilterError, Finder, FirstRows, LISTED_ROWS_MAX, Listed,
-    Lookup, Route, RowSearch, Rows, SliceReader, Via, Wanted,
+    Batches, Bounds, ColdPart, Columns, Filter, FilterError, Finder, FirstRows, LISTED_ROWS_MAX,
+    Listed, Lookup, Route, RowSearch, Rows, SliceReader, Via, Wanted,
 };
 pub use snapshot::Snapshot;
 pub use stream::Scan as StreamScan;

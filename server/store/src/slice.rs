@@ -17,7 +17,7 @@ mod wanted;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use kalam_model::{Row, RowKey, Segment, SeqId, SeqRange, TableKind, Timestamp};
+use kalam_model::{Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp};
 
 pub use finder::{Finder, LISTED_ROWS_MAX, Listed, Route, Via};
 pub use first_rows::FirstRows;
@@ -32,6 +32,16 @@ use crate::key::Slice;
 use crate::layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::{row_codec, stream};
+
+/// The rows of a range that are in files.
+#[derive(Clone, Copy, Debug)]
+pub struct ColdPart {
+    pub rows: u64,
+    /// Whether all files are on this machine's own storage.
+    pub is_local: bool,
+    /// The rest of the range, which is newer.
+    pub hot: SeqRange,
+}
 
 /// Rows of a segment that one part of a parallel scan reads, about.
 const PART_ROWS: u64 = 65_536;
@@ -102,6 +112,18 @@ impl SliceReader {
     /// The segments that a scan of the range goes through.
     pub fn segments(&self, seqs: SeqRange) -> Result<Vec<Segment>, Error> {
         crate::cold::segments(&self.snapshot, &self.slice, seqs)
+    }
+
+    /// What a scan of the range has to read beyond RocksDB; `None` if nothing.
+    pub fn cold_part(&self, seqs: SeqRange) -> Result<Option<ColdPart>, Error> {
+        let segments = self.segments(seqs)?;
+        Ok((!segments.is_empty()).then(|| ColdPart {
+            rows: segments.iter().map(|segment| segment.rows).sum(),
+            is_local: segments
+                .iter()
+                .all(|segment| segment.place.storage == TableOptions::LOCAL_STORAGE),
+            hot: crate::cold::hot_part(seqs, &segments),
+        }))
     }
 
     /// The first deletes after a seq.

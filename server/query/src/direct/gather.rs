@@ -6,9 +6,9 @@ use std::collections::hash_map::Entry;
 
 use kalam_engine::Table;
 use kalam_link_core::{ErrorCode, SeqId};
-use kalam_model::{Restriction, Row, RowKey, SeqRange, TableOptions};
+use kalam_model::{Restriction, Row, RowKey, SeqRange};
 use kalam_sql::plain::{BoundQuery, Needed, RowOrder};
-use kalam_store::{Direction, Finder, FirstRows, Route, SliceReader, Via, cold, key};
+use kalam_store::{Direction, Finder, FirstRows, Route, SliceReader, Via, key};
 
 use crate::error::Error;
 
@@ -168,20 +168,15 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         direction: Direction,
         enough: usize,
     ) -> Result<Scannable, Stop> {
-        let segments = self.readers[0].segments(seqs)?;
+        let Some(cold) = self.readers[0].cold_part(seqs)? else {
+            return Ok(Scannable::All(seqs));
+        };
         let may_end_early = enough <= self.rows_max;
-        let are_cheap = segments.iter().map(|segment| segment.rows).sum::<u64>()
-            <= self.rows_max as u64
-            && segments
-                .iter()
-                .all(|segment| segment.place.storage == TableOptions::LOCAL_STORAGE);
-        if segments.is_empty()
-            || (!columns.is_empty()
-                && (are_cheap || (may_end_early && !self.query.has_conditions())))
-        {
+        let is_cheap = cold.is_local && cold.rows <= self.rows_max as u64;
+        if !columns.is_empty() && (is_cheap || (may_end_early && !self.query.has_conditions())) {
             Ok(Scannable::All(seqs))
         } else if may_end_early && direction == Direction::Reverse {
-            Ok(Scannable::Newest(cold::hot_part(seqs, &segments)))
+            Ok(Scannable::Newest(cold.hot))
         } else {
             Err(Stop::ForPlanner)
         }

@@ -25,12 +25,13 @@ async fn table() -> Db {
 async fn both(db: &Db, columns: &str) -> String {
     let root = root();
     let planned = db
+        .with_direct_rows(0)
         .rows(&root, &format!("SELECT {columns} FROM t ORDER BY id"))
         .await;
     let by_key = db
         .rows(
             &root,
-            &format!("SELECT {columns} FROM t WHERE id IN (1, 2, 3, 4, 5)"),
+            &format!("SELECT {columns} FROM t WHERE id IN (1, 2, 3, 4, 5) ORDER BY id"),
         )
         .await;
     assert_eq!(planned, by_key, "{columns}");

@@ -12,7 +12,7 @@ use crate::plan_support::Db;
 
 /// More messages than are read without the planner, in 100 rooms.
 async fn chat() -> Db {
-    let db = Db::open();
+    let db = Db::on_disk();
     for sql in [
         "CREATE TABLE m (id INT PRIMARY KEY, room INT, sent INT, author INT, seen BOOLEAN, body TEXT)",
         "INSERT INTO m SELECT value, value % 100, -value, value % 500, true, 'text ' || value FROM generate_series(1, 5000)",

@@ -249,7 +249,7 @@ async fn i4_all_statements_read_the_same_state() {
         }
     });
     let by_key = "SELECT n FROM t WHERE id = 1";
-    let by_scan = "SELECT max(n) FROM t WHERE n <> 20";
+    let by_scan = "SELECT max(n) FROM t GROUP BY id % 2 HAVING min(id) = 1";
     let request = SqlRequest {
         sql: format!("BEGIN; {by_key}; {by_scan}; {by_key}; {by_scan}; COMMIT"),
         ..SqlRequest::default()

@@ -12,7 +12,7 @@ use crate::plan_support::Db;
 const UUID: &str = "0190163d-8694-739b-aea5-966c26f8ad90";
 
 async fn table() -> Db {
-    let db = Db::open();
+    let db = Db::planning();
     let root = root();
     db.run(
         &root,
@@ -123,7 +123,7 @@ async fn send_text(db: &Db, sql: &str, param: &str) -> Result<String, ServerErro
 
 #[tokio::test]
 async fn a_decimal_takes_the_number_that_was_written_or_none() {
-    let db = Db::open();
+    let db = Db::planning();
     for sql in [
         "CREATE SHARED TABLE sums (id BIGINT PRIMARY KEY, total DECIMAL(38,3), d DOUBLE)",
         "INSERT INTO sums VALUES (1, 1, 0)",
@@ -168,7 +168,7 @@ async fn a_decimal_takes_the_number_that_was_written_or_none() {
 
 #[tokio::test]
 async fn decimals_are_keys() {
-    let db = Db::open();
+    let db = Db::planning();
     let root = root();
     db.run(
         &root,
@@ -352,7 +352,7 @@ async fn parameters_are_read_as_their_column() {
 
 #[tokio::test]
 async fn uuids_are_keys_in_any_form() {
-    let db = Db::open();
+    let db = Db::planning();
     let root = root();
     db.run(&root, "CREATE SHARED TABLE k (u UUID PRIMARY KEY, n INT)")
         .await;
@@ -388,7 +388,7 @@ async fn uuids_are_keys_in_any_form() {
 
 #[tokio::test]
 async fn writes_take_parameters_in_any_form_of_a_cell() {
-    let db = Db::open();
+    let db = Db::planning();
     let root = root();
     db.run(
         &root,
@@ -481,7 +481,7 @@ async fn a_column_may_come_twice() {
 
 #[tokio::test]
 async fn text_beyond_the_type_of_a_column_is_an_error_for_keys_too() {
-    let db = Db::open();
+    let db = Db::planning();
     let root = root();
     db.run(
         &root,

@@ -6,7 +6,7 @@ use crate::plan_support::{Db, caller};
 
 /// `staff` is sorted behind `banned`, and has a row without a partner there.
 async fn staff() -> Db {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     for sql in [
         "CREATE NAMESPACE n; USE n",

@@ -394,7 +394,7 @@ struct Filled {
 }
 
 async fn filled() -> Filled {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(
         &root,

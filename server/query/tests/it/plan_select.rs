@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::plan_support::{Db, caller};
 
 async fn chat() -> Db {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(&root, "CREATE NAMESPACE chat").await;
     db.run(&root, "CREATE USER TABLE chat.notes (id BIGINT PRIMARY KEY, body TEXT, stars INT, price DECIMAL(10,2))").await;
@@ -361,7 +361,7 @@ async fn parameters_take_the_type_of_what_they_are_compared_with() {
 
 #[tokio::test]
 async fn a_number_that_a_column_cannot_hold_is_compared_like_a_literal() {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(
         &root,
@@ -476,7 +476,7 @@ async fn explain_analyze_verbose_has_the_figures_of_each_partition() {
 
 /// `a` has the rows 1 'a', 2 NULL and 3 'c'; `b` has a NULL, `c` has none, and `e` is empty.
 async fn with_nulls() -> Db {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     for table in ["a", "b", "c", "e"] {
         let sql = format!("CREATE SHARED TABLE {table} (id INT PRIMARY KEY, y TEXT)");

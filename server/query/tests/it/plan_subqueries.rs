@@ -6,7 +6,7 @@ use crate::plan_support::{Db, caller};
 
 /// `u` has two rows for the first two of `t`, one for the third and none for the last. `e` is empty.
 async fn tables() -> Db {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     for sql in [
         "CREATE SHARED TABLE t (id INT PRIMARY KEY, k INT, n INT)",

@@ -7,12 +7,15 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Role, ServerError, UserId};
 use kalam_model::{Caller, Timestamp};
 use kalam_query::{Executor, Limits, RequestMeta, ServerFacts, SettingRow};
-use kalam_store::Store;
+use kalam_segment::FileOptions;
+use kalam_store::{Store, StoreOptions};
 use serde_json::Value as Json;
+use tempfile::TempDir;
 
 pub struct Db {
     pub executor: Executor,
     pub engine: Arc<Engine>,
+    folder: Option<TempDir>,
 }
 
 pub fn caller(name: &str, role: Role) -> Caller {
@@ -28,6 +31,20 @@ impl Db {
         let engine =
             Engine::open(Store::open_in_memory().unwrap(), EngineOptions::default()).unwrap();
         Self::on(engine, limits)
+    }
+
+    /// Rows can be flushed only from a log that is on a disk.
+    pub fn on_disk() -> Self {
+        let folder = TempDir::new().unwrap();
+        let store = Store::open(folder.path(), &StoreOptions::default())
+            .unwrap()
+            .with_files(FileOptions::default());
+        let mut db = Self::on(
+            Engine::open(store, EngineOptions::default()).unwrap(),
+            Limits::default(),
+        );
+        db.folder = Some(folder);
+        db
     }
 
     /// The planner answers every query that does not name its rows by key.
@@ -59,7 +76,11 @@ impl Db {
             }],
         };
         let executor = Executor::new(Arc::clone(&engine), limits, facts);
-        Self { executor, engine }
+        Self {
+            executor,
+            engine,
+            folder: None,
+        }
     }
 
     /// The last result of a request, or why it failed.

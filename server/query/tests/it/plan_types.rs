@@ -8,7 +8,7 @@ use crate::plan_support::{Db, caller};
 const UUID: &str = "0190163d-8694-739b-aea5-966c26f8ad90";
 
 async fn everything() -> Db {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(&root, "CREATE NAMESPACE t").await;
     db.run(
@@ -157,7 +157,7 @@ async fn expressions_have_wire_types() {
 /// The last year of nanoseconds is 2262, and `9999-12-31` stands for "without end" in many tables.
 #[tokio::test]
 async fn times_are_compared_beyond_the_year_2262() {
-    let db = Db::open();
+    let db = Db::planning();
     let root = caller("root", Role::System);
     db.run(
         &root,

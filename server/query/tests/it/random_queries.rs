@@ -95,7 +95,11 @@ struct World {
 
 impl World {
     async fn new(generator: &mut Generator, flush: Option<&str>) -> Self {
-        let direct = Db::open();
+        let direct = if flush.is_some() {
+            Db::on_disk()
+        } else {
+            Db::open()
+        };
         let world = Self {
             impatient: direct.with_direct_rows(20),
             planner: direct.with_direct_rows(0),

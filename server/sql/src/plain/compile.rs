@@ -123,7 +123,7 @@ impl<'a> Compiler<'a> {
     fn expr(&self, ast: &ast::Expr) -> Option<Written> {
         let expr = compile(ast, &ColumnScope::Tables(&self.tables))
             .ok()
-            .filter(|expr| !expr.is_volatile())?;
+            .filter(|expr| !expr.is_volatile() && !planner_refuses(&expr.root))?;
         Some(Written {
             ast: (!expr.root.is_column()).then(|| Box::new(ast.clone())),
             root: expr.root,
@@ -313,7 +313,41 @@ impl<'a> Compiler<'a> {
         (limit_by.is_empty() && self.query.aggregates.is_empty()).then_some(())
     }
 
+    /// Whether a condition may turn a left join into an inner one, which gives a column of the result its NOT NULL back.
+    fn may_regain_flags(&self) -> bool {
+        let PlainQuery {
+            outputs,
+            fields,
+            filter,
+            joins,
+            ..
+        } = &self.query;
+        outputs.iter().zip(fields).any(|(output, field)| {
+            let Node::Column(position) = output.root.node else {
+                return false;
+            };
+            let (table, column) = &self.columns[position];
+            if *table == 0
+                || field.flags.contains(&FieldFlag::NotNull)
+                || self.tables[*table].0.columns[column.index].nullable
+            {
+                return false;
+            }
+            let mut is_named = false;
+            for condition in joins[*table..].iter().map(|join| &join.on).chain(filter) {
+                condition.root.visit(&mut |node| {
+                    is_named |=
+                        matches!(node, Node::Column(named) if self.columns[*named].0 == *table);
+                });
+            }
+            is_named
+        })
+    }
+
     fn finish(self) -> Option<PlainQuery> {
+        if self.may_regain_flags() {
+            return None;
+        }
         let Self {
             tables,
             columns,
@@ -379,4 +413,19 @@ fn has_sure_flags(value: &Written, expr: &ast::Expr) -> bool {
                 )
         }
     }
+}
+
+/// A query must not begin to fail when its table grows.
+fn planner_refuses(expr: &Typed) -> bool {
+    let mut refuses = false;
+    expr.visit(&mut |node| {
+        if let Node::Like {
+            operands, escape, ..
+        } = node
+        {
+            refuses |= *escape != '\\'
+                && !matches!(operands[1].node, Node::Constant(_) | Node::Parameter { .. });
+        }
+    });
+    refuses
 }
