@@ -37,7 +37,7 @@ const POSTS: &[&str] = &[
 /// Ten authors write in each room.
 const FILL_POSTS: &str = "INSERT INTO posts SELECT n, n % {groups}, (n % {groups} + n / {groups} % 10 * 997) % 10000, \
     'Message ' || n || ': shall we meet at the station at half past six, or is that too early?', \
-    TIMESTAMP '2026-01-01 00:00:00' + n * INTERVAL '1 second' FROM generate_series({first}, {last}) AS s(n)";
+    to_timestamp(1767225600 + n) FROM generate_series({first}, {last}) AS s(n)";
 
 pub const ALL: &[Everyday] = &[
     Everyday {
