@@ -21,12 +21,11 @@ COPY --from=system /system /
 COPY --from=programs /kalamdb-server /kalam /usr/bin/
 COPY --from=programs /LICENSE /THIRD-PARTY-LICENSES.gz /usr/share/doc/kalamdb/
 LABEL org.opencontainers.image.title="KalamDB" org.opencontainers.image.licenses="Apache-2.0"
-# The home is where the shell finds the server. Requests end well within the 10 s that `docker stop` waits.
+# The home is where the shell finds the server.
 ENV PATH=/usr/bin:/bin \
     HOME=/data \
     KALAMDB_DATA_DIR=/data \
-    KALAMDB_SERVER_HOST=0.0.0.0 \
-    KALAMDB_SERVER_DRAIN_TIMEOUT_MS=5000
+    KALAMDB_SERVER_HOST=0.0.0.0
 USER 10001:10001
 WORKDIR /data
 VOLUME /data

@@ -12,6 +12,7 @@ cd "$(dirname "$0")/.."
 NODE_MAJOR=20
 NODE_INSTALLED=22
 NPM_INSTALLED=10
+WASM_PACK=0.14.0
 node_home=$HOME/.cache/kalamdb/node
 PATH=$node_home/node_modules/.bin:$PATH
 
@@ -168,6 +169,18 @@ install_bindgen() {
     cargo install --quiet --version "$(bindgen_version)" --target-dir "${CARGO_TARGET_DIR:-target}/tools" wasm-bindgen-cli >&2
 }
 
+# conda-forge has it compiled.
+install_wasm_pack() {
+    local home=$HOME/.cache/kalamdb/wasm-pack bin=${CARGO_HOME:-$HOME/.cargo}/bin
+    say "installing wasm-pack $WASM_PACK"
+    if has micromamba && micromamba create --quiet --yes --prefix "$home" --override-channels --channel conda-forge "wasm-pack=$WASM_PACK" >&2; then
+        mkdir -p "$bin"
+        ln -sf "$home/bin/wasm-pack" "$bin/wasm-pack"
+    else
+        cargo install --quiet --debug --version "$WASM_PACK" --target-dir "${CARGO_TARGET_DIR:-target}/tools" wasm-pack >&2
+    fi
+}
+
 # node_modules keeps a copy of the lock file that it was made from.
 has_npm_packages() { cmp -s package-lock.json node_modules/.kalamdb-lock; }
 
@@ -187,6 +200,7 @@ need_toolchain() {
 if [ "$part" = wasm ]; then
     need_toolchain
     has_bindgen || install_bindgen
+    has wasm-pack || install_wasm_pack
     exit
 fi
 
@@ -203,4 +217,5 @@ if wants js; then
     [ "$(node_major)" -ge "$NODE_MAJOR" ] || install_node
     has_npm_packages || install_npm_packages
     has_bindgen || install_bindgen
+    has wasm-pack || install_wasm_pack
 fi

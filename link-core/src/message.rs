@@ -79,6 +79,8 @@ pub enum Feature {
     Pong,
     /// `seq`, `old_seq` and `reason` in `change`.
     Seq,
+    /// `more` in `change`, and `commit` messages: they say which changes belong together.
+    Commits,
     /// Named by a newer client.
     #[serde(other)]
     Unknown,
@@ -93,6 +95,7 @@ impl Feature {
             Self::AuthExpiring => "auth_expiring",
             Self::Pong => "pong",
             Self::Seq => "seq",
+            Self::Commits => "commits",
             Self::Unknown => "unknown",
         }
     }

@@ -70,6 +70,51 @@ pub fn enclosable(text: &str) -> Option<&str> {
     (depth == 0).then_some(statement.text)
 }
 
+/// The number of a piece that is a parameter: 1 for `$1`.
+#[must_use]
+pub fn parameter_number(piece: &str) -> Option<usize> {
+    piece.strip_prefix('$')?.parse().ok()
+}
+
+/// The text for a request in which `before` parameters precede its own. `None` unless its highest is number `count`.
+#[must_use]
+pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
+    let (mut written, mut highest) = (String::new(), 0);
+    for (_, piece) in pieces(text) {
+        match parameter_number(piece) {
+            Some(number @ 1..) => {
+                highest = highest.max(number);
+                written.push_str(&format!("${}", before.checked_add(number)?));
+            }
+            _ => written.push_str(piece),
+        }
+    }
+    (highest == count).then_some(written)
+}
+
+/// Where the name of a live query's table begins, if it has no namespace.
+#[must_use]
+pub fn bare_table(text: &str) -> Option<usize> {
+    let is = |piece: &str, word| piece.eq_ignore_ascii_case(word);
+    let (mut at, mut before, mut name) = (0, ["", ""], None);
+    for (kind, piece) in pieces(text) {
+        if !matches!(kind, Piece::Space | Piece::Comment) {
+            if name.is_some() {
+                return name.filter(|_| piece != ".");
+            }
+            // What is selected are plain columns, so no other FROM comes first.
+            if (is(before[1], "FROM") && before[0] != ".")
+                || (is(before[0], "SUBSCRIBE") && is(before[1], "TO") && !is(piece, "SELECT"))
+            {
+                name = Some(matches!(kind, Piece::Word | Piece::QuotedName).then_some(at)?);
+            }
+            before = [before[1], piece];
+        }
+        at += piece.len();
+    }
+    name
+}
+
 /// Line and column of a byte position, both from 1, the column in characters.
 #[must_use]
 pub fn line_and_column(text: &str, position: usize) -> (u64, u64) {

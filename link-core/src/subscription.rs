@@ -7,14 +7,17 @@
 //! - with each change once the load is complete. The deletes that come during a resumed load do not move it: rows of
 //!   the same stretch are still to come, in the batch that ends it.
 
+mod kept_rows;
+
 use crate::ids::{SeqId, SubscriptionId};
-use crate::live_rows::{LiveRows, LiveStatus};
+use crate::live_rows::LiveRows;
 use crate::message::{
     BatchControl, BatchStatus, Change, ClientMessage, Params, ResyncReason, Row, SubscribeOptions,
     SubscriptionAck, SubscriptionRequest,
 };
 use crate::session::{Delivery, Load, Subscribe, SubscriptionError, SubscriptionEvent};
 use crate::time::Millis;
+use kept_rows::KeptRows;
 
 /// A subscription, across connections.
 #[derive(Debug)]
@@ -70,14 +73,6 @@ enum Gate {
     Owing(Option<SeqId>),
 }
 
-/// Rows that the session keeps.
-#[derive(Debug)]
-struct KeptRows {
-    rows: LiveRows,
-    /// What the application knows of.
-    told: (u64, LiveStatus),
-}
-
 /// What the server of this connection promises about `seq`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SeqSupport {
@@ -91,10 +86,7 @@ impl Subscription {
     pub(crate) fn new(request: Subscribe) -> Self {
         let rows = match request.delivery {
             Delivery::Events => None,
-            Delivery::Rows => Some(KeptRows {
-                rows: LiveRows::new(),
-                told: (0, LiveStatus::Loading),
-            }),
+            Delivery::Rows => Some(KeptRows::default()),
         };
         Self {
             request,
@@ -140,7 +132,7 @@ impl Subscription {
     pub(crate) fn change_user(&mut self) {
         self.forget_resume_point();
         if let Some(kept) = &mut self.rows {
-            kept.rows.clear();
+            kept.clear();
         }
     }
 
@@ -288,6 +280,13 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Change(change), now);
     }
 
+    /// The changes so far are whole commits.
+    pub(crate) fn on_commit(&mut self, now: Millis) {
+        if let Some(kept) = &mut self.rows {
+            kept.end_commit(now);
+        }
+    }
+
     pub(crate) fn on_resync(&mut self, reason: ResyncReason, now: Millis) {
         let State::Attached { stage, .. } = &mut self.state else {
             return;
@@ -345,17 +344,14 @@ impl Subscription {
         ) {
             self.events.push(event.clone());
         }
-        kept.rows.apply(event, now);
+        kept.take(event, now);
     }
 
     /// What the application should be told about what happened since the last call.
     pub(crate) fn take_events(&mut self) -> Vec<SubscriptionEvent> {
         let mut events = std::mem::take(&mut self.events);
-        if let Some(kept) = &mut self.rows {
-            let current = (kept.rows.version(), kept.rows.status());
-            if std::mem::replace(&mut kept.told, current) != current {
-                events.push(SubscriptionEvent::RowsChanged);
-            }
+        if self.rows.as_mut().is_some_and(KeptRows::has_news) {
+            events.push(SubscriptionEvent::RowsChanged);
         }
         events
     }

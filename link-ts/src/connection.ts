@@ -1,5 +1,8 @@
 import type { TokenReason, TokenSource } from "./auth.js";
-import { type CoreEvent, loadCore } from "./core.js";
+import { type CoreEvent, loadCore, type SocketAnswer } from "./core.js";
+import { toError } from "./http.js";
+import type { Statement } from "./statements.js";
+import { toParams } from "./values.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
 import {
   DELAY_FIRST_MS,
@@ -20,16 +23,21 @@ export interface ConnectionOptions {
   tokens: TokenSource;
   socket: SocketConstructor | undefined;
   /** What the core says of subscriptions. */
-  onSubscription: (event: Extract<CoreEvent, { id: string }>) => void;
+  onSubscription: (event: Extract<CoreEvent, { id: string }>, json: string) => void;
   /** Nothing more will come, until `connect` or a new subscription. */
   onFailed: (error: KalamError) => void;
   /** Nothing comes before the application connects, which it wants to do itself. */
   onStopped: (error: KalamError) => void;
-  /** The core broke down or could not start: what it was told is lost. */
+  /** The function given as `auth` has thrown. It is asked again with the next try. */
+onNoToken: (error: KalamError) => void;
+/** The core broke down or could not start: what it was told is lost. */
   onLost: (error: KalamError) => void;
   /** Whether there is anything that the core should keep. */
   isNeeded: () => boolean;
 }
+
+/** A live query often follows one that was closed: a socket without any stays so long. */
+const IDLE_MS = 500;
 
 /** Somebody who waits for the connection. */
 interface Waiter {
@@ -57,6 +65,12 @@ export class Connection {
   #waiters: Waiter[] = [];
   /** The application closed it, and has not opened it since. */
   #isAway = false;
+/** The application opened it, so it stays without subscriptions too. */
+#isKept = false;
+#idle: ReturnType<typeof setTimeout> | undefined;
+/** Who waits for the answer to a statement, by its number. */
+readonly #askers = new Map<number, (answer: Extract<CoreEvent, { type: "answer" }>) => void>();
+#asked = 0;
   isConnected = false;
   isAutoReconnect = true;
   /** Tries since the connection was last open. */
@@ -74,7 +88,8 @@ export class Connection {
   async connect(signal: AbortSignal | undefined): Promise<void> {
     signal?.throwIfAborted();
     this.#isAway = false;
-    if (this.#host?.isReady) return;
+this.#isKept = true;
+if (this.#host?.isReady) return;
     const opened = new Promise<void>((resolve, reject) => {
       const attemptsMax = this.attempts + this.#options.urls.length;
       this.#waiters.push({ resolve, reject, attemptsMax });
@@ -85,19 +100,40 @@ export class Connection {
 
   disconnect(): void {
     this.#isAway = true;
-    this.#stop(
-      new KalamError({
-        code: "DISCONNECTED",
-        message: "the client was disconnected",
-      }),
-    );
+    this.#stop(disconnected());
     this.release();
   }
 
   /** Frees the core if nothing needs it. It and its host hold each other, so that no garbage collector would. */
   release(): void {
-    if (!this.#isAway || !this.#host || this.#options.isNeeded()) return;
-    this.#host.free();
+    clearTimeout(this.#idle);
+if (!this.#host || this.#options.isNeeded()) return;
+if (this.#isAway) this.#free();
+else if (this.#options.platform.endsWhenIdle && !this.#isKept)
+this.#idle = setTimeout(() => {
+if (this.#isKept) return;
+// Nothing is lost, so no listener hears of it.
+this.isConnected = false;
+this.#stop(disconnected());
+this.#free();
+}, IDLE_MS);
+}
+
+/** Runs statements over the socket. No answer means that the connection was lost. */
+query({ sql, params }: Statement): Promise<SocketAnswer | undefined> {
+return new Promise((resolve, reject) => {
+this.#asked += 1;
+this.#askers.set(this.#asked, ({ envelope, refusal }) => {
+if (refusal) reject(new KalamError({ code: "INVALID_INPUT", message: refusal }));
+else if (envelope?.error) reject(toError(envelope.error));
+else resolve(envelope);
+});
+this.#host?.run((link) => link.query(this.#asked, sql, toParams(params)));
+});
+}
+
+#free(): void {
+this.#host?.free();
     this.#host = undefined;
     this.#starting = undefined;
   }
@@ -190,7 +226,7 @@ export class Connection {
         reconnect: this.#reconnect,
         socket,
         early,
-        onEvent: (event) => this.#take(event),
+        onEvent: (event, json) => this.#take(event, json),
         onAsk: (reason) => this.#ask(reason),
         onBroken: (error) => this.#break(error),
       });
@@ -225,7 +261,7 @@ export class Connection {
     }
   }
 
-  #take(event: CoreEvent): void {
+  #take(event: CoreEvent, json: string): void {
     switch (event.type) {
       case "connected":
         this.isConnected = true;
@@ -239,11 +275,15 @@ export class Connection {
       case "failed":
         this.#fail(this.#noToken ?? new KalamError(event));
         return;
-      case "refused":
+      case "answer":
+this.#askers.get(event.number)?.(event);
+this.#askers.delete(event.number);
+return;
+case "refused":
         this.report(new KalamError(event));
         return;
       default:
-        this.#options.onSubscription(event);
+        this.#options.onSubscription(event, json);
     }
   }
 
@@ -270,6 +310,10 @@ export class Connection {
     const wasTried = this.attempts >= this.#options.urls.length;
     if (this.isAutoReconnect || !(wasConnected || wasTried)) {
       this.#reject(error, this.attempts);
+if (error.code === "MISSING_AUTHORIZATION") {
+this.#options.onNoToken(error);
+this.report(error);
+}
       return undefined;
     }
     this.#stop(error);
@@ -310,4 +354,8 @@ function toKalamError(cause: unknown): KalamError {
     message: `the client could not start: ${String(cause)}`,
     cause,
   });
+}
+
+function disconnected(): KalamError {
+return new KalamError({ code: "DISCONNECTED", message: "the client was disconnected" });
 }

@@ -3,14 +3,14 @@ import {
   enclosable,
   initSync,
   Link,
-  refreshAt,
-  websocketUrl,
+  refreshAt, renumbered, websocketUrl, withNamespace,
 } from "../wasm/kalam_link_wasm.js";
 import { KalamError } from "./errors.js";
+import type { Envelope } from "./http.js";
 import type { BatchControl, Field, LiveStatus, Row } from "./types.js";
 import type { Column } from "./values.js";
 
-export { enclosable, Link, refreshAt, websocketUrl };
+export { enclosable, Link, refreshAt, renumbered, websocketUrl, withNamespace };
 
 /** How a platform gets the module. */
 export type LoadModule = () => Promise<WebAssembly.Module>;
@@ -44,7 +44,11 @@ export type CoreEvent =
   | { type: "disconnected"; message: string; retry_at?: number }
   | { type: "failed"; code: string; message: string }
   | { type: "refused"; code: string; message: string }
-  | SubscriptionCoreEvent;
+  /** To a statement over the socket; empty if the connection was lost. */
+| { type: "answer"; number: number; envelope?: SocketAnswer; refusal?: string }
+| SubscriptionCoreEvent;
+
+export type SocketAnswer = Omit<Envelope, "text">;
 
 export type SubscriptionCoreEvent = { id: string } & (
   | {

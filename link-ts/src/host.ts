@@ -25,7 +25,7 @@ export interface HostOptions {
   socket: SocketConstructor;
   /** Opened while the core loaded. */
   early: Socket | undefined;
-  onEvent: (event: CoreEvent) => void;
+  onEvent: (event: CoreEvent, json: string) => void;
   /** Gives a token, or throws. */
   onAsk: (reason: TokenReason) => Promise<string | undefined>;
   /** The core broke down: nothing works any more. */
@@ -201,7 +201,7 @@ export class Host {
     this.#isDraining = true;
     try {
       for (let json = this.#events.shift(); json; json = this.#events.shift())
-        this.#options.onEvent(JSON.parse(json));
+        this.#options.onEvent(JSON.parse(json), json);
     } finally {
       this.#isDraining = false;
     }

@@ -6,6 +6,8 @@ export interface Envelope {
   status: "success" | "error";
   results: StatementResult[];
   took: number;
+/** What it was parsed from. */
+text: string;
   error?: {
     code: string;
     message: string;
@@ -83,7 +85,7 @@ export class Http {
     });
     const envelope = answer.json as Partial<Envelope> | undefined;
     if (envelope?.status === "success" && envelope.results)
-      return envelope as Envelope;
+      return { ...envelope, text: answer.text } as Envelope;
     if (envelope?.status === "error" && envelope.error)
       throw toError(envelope.error, answer.status);
     throw refusal(answer);

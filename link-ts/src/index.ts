@@ -22,5 +22,6 @@ export type {
   StatementResult,
   SubscribeOptions,
   SubscriptionEvent,
-  SubscriptionInfo,
+  SubscriptionInfo, TransactionStatement, RowChanges, EndOptions,
 } from "./types.js";
+export type { Presence } from "./presence.js";

@@ -1,7 +1,7 @@
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
 import type { LiveStatus, Row } from "./types.js";
-import { RowReader, type ValueOptions } from "./values.js";
+import { exactEvent, RowReader, type ValueOptions } from "./values.js";
 
 /**
  * What `onRows` is given.
@@ -114,8 +114,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   }
 
   /**
-   * Calls a function with the rows now, if there are any yet, and after each change. Changes that come together are
-   * told together.
+   * Calls a function with the rows now, if there are any yet, and after each change. One commit is one call.
    *
    * @returns a function that ends it
    */
@@ -196,7 +195,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   }
 
   /** @internal What the core says about it. */
-  take(event: SubscriptionCoreEvent): void {
+  take(parsed: SubscriptionCoreEvent, json: string): void {
+const event = exactEvent(parsed, json, this.#reader);
     switch (event.type) {
       case "subscription_ack":
         this.#reader = new RowReader(

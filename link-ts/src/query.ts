@@ -1,6 +1,7 @@
 import type { TokenSource } from "./auth.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { Envelope, Http } from "./http.js";
+import { newRequestId } from "./request-id.js";
 import type { QueryOptions } from "./types.js";
 import { toCell } from "./values.js";
 
@@ -11,15 +12,7 @@ const TOKEN_CODES = new Set([
   "INVALID_CREDENTIALS",
 ]);
 
-/**
- * Browsers send a POST again by themselves when a reused connection ends before the answer; with an id, it writes once.
- * Pages without TLS have no `randomUUID`.
- */
-function newRequestId(): string {
-  return btoa(
-    String.fromCharCode(...crypto.getRandomValues(new Uint8Array(15))),
-  );
-}
+
 
 /** Runs statements over HTTP. A token that was refused is renewed once. */
 export async function runQuery(

@@ -16,7 +16,10 @@ import {
   useState,
   useSyncExternalStore,
 } from "react";
+import { LiveList, type LiveListOptions, type LiveListState } from "./live-list.js";
 import { toParams } from "./values.js";
+
+export type { LiveListOptions, LiveListState };
 
 const Client = createContext<KalamClient | undefined>(undefined);
 
@@ -69,6 +72,21 @@ export interface LiveQueryState<T> {
   error: KalamError | undefined;
 }
 
+/**
+ * What {@link useLiveQuery} shows while its status is `loading`.
+ *
+ * @example
+ * ```ts
+ * const fromServer = (initialRows: Message[]): LiveQueryOptions<Message> => ({ initialRows });
+ * ```
+ */
+export interface LiveQueryOptions<T> {
+/** On a server, during hydration, and until the first load is complete. */
+initialRows?: readonly T[];
+/** Whether the rows of the query before stay while a changed one loads (yes). Those of another client never do. */
+keepPrevious?: boolean;
+}
+
 const LOADING: LiveQueryState<never> = {
   rows: [],
   status: "loading",
@@ -85,15 +103,39 @@ const LOADING: LiveQueryState<never> = {
  */
 export function useLiveQuery<T = Row>(
   sql: string,
-  params: readonly unknown[] = [],
-): LiveQueryState<T> {
+  params: readonly unknown[] = [], { initialRows, keepPrevious = true }: LiveQueryOptions<T> = {}): LiveQueryState<T> {
   const client = useKalam();
   const stable = useStable(params);
   const store = useMemo(
     () => new LiveStore<T>(() => client.live<T>(sql, stable)),
     [client, sql, stable],
   );
-  return useSyncExternalStore(store.subscribe, store.state, store.loading);
+  const state = useSyncExternalStore(store.subscribe, store.state, store.loading);
+const shown = useRef<{ client: KalamClient; rows: readonly T[] }>(undefined);
+useEffect(() => {
+if (state.status !== "loading") shown.current = { client, rows: state.rows };
+}, [client, state]);
+const previous = keepPrevious && shown.current?.client === client ? shown.current.rows : undefined;
+const rows = state.status === "loading" ? (previous ?? initialRows) : undefined;
+return useMemo(() => (rows ? { ...state, rows } : state), [state, rows]);
+}
+
+/**
+ * The first page of a long list, and more with each `loadMore`. All that is loaded stays live.
+ *
+ * @example
+ * ```tsx
+ * const { rows, hasMore, loadMore } = useLiveList<Message>({
+ *   table: "chat.messages", where: "room = $1", params: [room], by: "id", descending: true,
+ * });
+ * ```
+ */
+export function useLiveList<T = Row>(options: LiveListOptions<T>): LiveListState<T> {
+const client = useKalam();
+const text = JSON.stringify({ ...options, params: toParams(options.params) });
+// biome-ignore lint/correctness/useExhaustiveDependencies: the text says what the options are.
+const list = useMemo(() => new LiveList(client, options), [client, text]);
+return useSyncExternalStore(list.subscribe, list.state, list.state);
 }
 
 /** A live query that lives while somebody looks at it. */

@@ -11,16 +11,14 @@ export interface Statement {
 const TABLE =
   /^("[^"]+"|[\p{L}_][\p{L}\p{N}_$]*)(\.("[^"]+"|[\p{L}_][\p{L}\p{N}_$]*))?$/u;
 
-/** Rows of the same columns; a column that one lacks is left to its default in all of them. */
+/** A column that a row lacks, or has as `undefined`, gets its default. */
 export function insertInto(table: string, rows: Row[]): Statement {
   const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))];
   if (columns.length === 0) throw invalid("there is nothing to insert");
-  const lacking = rows.find((row) => columns.some((name) => !(name in row)));
-  if (lacking)
-    throw invalid("rows that are inserted together have the same columns");
+  
   const params: unknown[] = [];
   const tuples = rows.map((row) => {
-    const places = columns.map((name) => `$${params.push(row[name])}`);
+    const places = columns.map((name) => Object.hasOwn(row, name) && row[name] !== undefined ? `$${params.push(row[name])}` : "DEFAULT");
     return `(${places.join(", ")})`;
   });
   const names = columns.map(quoted).join(", ");
@@ -30,9 +28,10 @@ export function insertInto(table: string, rows: Row[]): Statement {
   };
 }
 
+/** A column that is `undefined` stays as it is. */
 export function updateSet(table: string, where: Row, set: Row): Statement {
   const params: unknown[] = [];
-  const pairs = Object.entries(set).map(
+  const pairs = Object.entries(set).filter(([, value]) => value !== undefined).map(
     ([name, value]) => `${quoted(name)} = $${params.push(value)}`,
   );
   if (pairs.length === 0) throw invalid("there is nothing to set");
@@ -63,7 +62,7 @@ export function conditions(where: Row, params: unknown[]): string {
     .join(" AND ");
 }
 
-function quoted(name: string): string {
+export function quoted(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
 }
 

@@ -1,4 +1,4 @@
-import type { SubscriptionCoreEvent } from "./core.js";
+import { type SubscriptionCoreEvent, withNamespace } from "./core.js";
 import { guarded, KalamError } from "./errors.js";
 import type { Host } from "./host.js";
 import { LiveQuery } from "./live.js";
@@ -9,11 +9,13 @@ import type {
   SubscriptionEvent,
   SubscriptionInfo,
 } from "./types.js";
-import { RowReader, toParams, type ValueOptions } from "./values.js";
+import { qualified } from "./statements.js";
+import { exactEvent, RowReader, toParams, type ValueOptions } from "./values.js";
 
 /** What subscriptions need of their client. */
 export interface SubscriptionsOwner {
   values: ValueOptions;
+namespace: string | undefined;
   /** Calls now, or as soon as there is a host. */
   withHost(use: (host: Host) => void): void;
   host(): Host | undefined;
@@ -23,12 +25,14 @@ export interface SubscriptionsOwner {
 
 interface Entry {
   info: Omit<SubscriptionInfo, "lastSeqId">;
-  take(event: SubscriptionCoreEvent): void;
+  take(event: SubscriptionCoreEvent, json: string): void;
   /** Why the client has given up; none once it has found the server after all. */
   setFailure(error: KalamError | undefined): void;
   /** Why nothing comes before the application connects. */
   setStopped(error: KalamError): void;
-  /** Tells whoever reads it that nothing more will come. */
+  /** Whether somebody waits for its first rows. */
+isLoading(): boolean;
+/** Tells whoever reads it that nothing more will come. */
   close(): void;
   /** Stops listening to its signal. */
   release(): void;
@@ -44,18 +48,17 @@ export class Subscriptions {
     this.#owner = owner;
   }
 
-  /** Begins one whose events are wanted. */
+  /** Begins one whose events are wanted. `close` is called when the application ends it. */
   async events<T>(
     sql: string,
     callback: (event: SubscriptionEvent<T>) => void,
-    options: SubscribeOptions,
-  ): Promise<string> {
+    options: SubscribeOptions, close: () => void = () => {}): Promise<string> {
     options.signal?.throwIfAborted();
     const params = toParams(options.params);
     const reader = new EventReader<T>(this.#owner.values);
     const entry = this.#enter(sql, options.signal, {
-      take: (event) => {
-        const told = reader.read(event);
+      take: (event, json) => {
+        const told = reader.read(event, json);
         if (told) guarded(() => callback(told));
       },
       setFailure: (error) => {
@@ -66,13 +69,12 @@ export class Subscriptions {
       },
       // It is not over, and its callback has no other word for that than `offline`.
       setStopped: () => {},
-      close: () => {},
+      isLoading: () => false,
+close,
     });
     this.#begin(entry, (host) =>
       host.run((link) =>
-        link.subscribe(
-          entry.id,
-          sql,
+        link.subscribe(entry.id, this.#qualified(sql),
           params,
           options.batchSize ?? options.batch_size,
           options.lastRows ?? options.last_rows,
@@ -91,10 +93,11 @@ export class Subscriptions {
   ): LiveQuery<T> {
     const cells = toParams(params);
     const entry = this.#enter(sql, options.signal, {
-      take: (event) => query.take(event),
+      take: (event, json) => query.take(event, json),
       setFailure: (error) => query.setFailure(error),
       setStopped: (error) => query.setFailure(error),
-      close: () => query.close(),
+      isLoading: () => query.status === "loading",
+close: () => query.close(),
     });
     const query = new LiveQuery<T>(entry.id, sql, {
       values: this.#owner.values,
@@ -105,12 +108,16 @@ export class Subscriptions {
       return query;
     }
     this.#begin(entry, (host) =>
-      host.run((link) => link.live(entry.id, sql, cells, options.batchSize)),
+      host.run((link) => link.live(entry.id, this.#qualified(sql), cells, options.batchSize)),
     );
     return query;
   }
 
-  end(id: string): void {
+  #qualified(sql: string): string {
+return withNamespace(sql, qualified("", this.#owner.namespace));
+}
+
+end(id: string): void {
     const entry = this.#forget(id);
     if (!entry) return;
     this.#owner.host()?.run((link) => link.unsubscribe(id));
@@ -142,19 +149,19 @@ export class Subscriptions {
     return [...this.#entries.values()].some(({ info }) => {
       const sql = plain(info.sql);
       const at = sql.search(/\bfrom\b/);
-      const [name] = sql
+      const [name = ""] = sql
         .slice(at + 4)
         .trim()
         .split(/[\s,;)]/, 1);
-      return name === plain(table);
+      return plain(qualified(name, this.#owner.namespace)) === plain(table);
     });
   }
 
   /** Passes on what the core says. */
-  take(event: SubscriptionCoreEvent): void {
+  take(event: SubscriptionCoreEvent, json: string): void {
     const entry = this.#entries.get(event.id);
     if (!entry) return;
-    entry.take(event);
+    entry.take(event, json);
     if (event.type !== "ended" || !this.#forget(event.id)) return;
     // The core keeps the rows of one that the server ended until it is told this.
     this.#owner.host()?.run((link) => link.unsubscribe(event.id));
@@ -172,7 +179,12 @@ export class Subscriptions {
     for (const entry of [...this.#entries.values()]) entry.setStopped(error);
   }
 
-  /** The core is gone, and with it all of them. */
+  /** Tells those who wait for first rows why none come. Rows that are there stay, as in any time without a network. */
+failLoading(error: KalamError): void {
+for (const entry of [...this.#entries.values()]) if (entry.isLoading()) entry.setStopped(error);
+}
+
+/** The core is gone, and with it all of them. */
   lose(error: KalamError): void {
     for (const id of [...this.#entries.keys()])
       this.#forget(id)?.setFailure(error);
@@ -221,7 +233,8 @@ class EventReader<T> {
     this.#rows = new RowReader([], values);
   }
 
-  read(event: SubscriptionCoreEvent): SubscriptionEvent<T> | undefined {
+  read(parsed: SubscriptionCoreEvent, json: string): SubscriptionEvent<T> | undefined {
+const event = exactEvent(parsed, json, this.#rows);
     const { id: subscription_id } = event;
     switch (event.type) {
       case "subscription_ack": {

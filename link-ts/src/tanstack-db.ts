@@ -15,6 +15,7 @@ import {
   qualified,
   updateSet,
 } from "./statements.js";
+import { writePatiently } from "./retry.js";
 import { Synced } from "./synced.js";
 import { Turns } from "./turns.js";
 
@@ -45,8 +46,8 @@ export interface KalamCollectionConfig<T extends object>
   /** Name of the table; its namespace is that of the client, unless the name has one. */
   table: string;
   /**
-   * Column of the primary key, or its columns in order. A `Date` has no microseconds: if times in a key do, give the
-   * client `timestamps: "number"`.
+   * Column of the primary key, or its columns in order. The key of a `Date` ends with its milliseconds: if rows differ only
+   * in microseconds, give the client `timestamps: "string"`.
    */
   key: (keyof T & string) | readonly (keyof T & string)[];
   /** Which rows, as after WHERE; all, if not given. */
@@ -58,7 +59,7 @@ export interface KalamCollectionConfig<T extends object>
 /**
  * Options for `createCollection` of TanStack DB: the rows of a table, or those that `where` chooses, kept up to date
  * by one live query. What is inserted, updated or deleted shows at once, and stays until the stored row has arrived;
- * what the server refuses is rolled back.
+ * what the server refuses is rolled back. While it cannot be reached, writes wait in memory.
  *
  * Rows that are inserted or deleted together are one statement, so all of them are stored or none. Rows that are
  * updated together are written one after another. What is done to one row takes effect in the order in which it was
@@ -159,7 +160,8 @@ class Writer<T extends object> {
     const arrivals: Promise<void>[] = [];
     const send = async () => {
       for (const { original, changes } of mutations) {
-        const { _seq: _, ...set } = changes as Row;
+        // A draft's property that was removed is `undefined` here, and shows as empty.
+const set = given(Object.fromEntries(Object.entries(changes).map(([name, value]) => [name, value ?? null])));
         const { sql, params } = updateSet(
           this.#table,
           this.#keyValues(original as Row),
@@ -190,7 +192,7 @@ class Writer<T extends object> {
         `(${conditions(this.#keyValues(original as Row), params)})`,
     );
     const sql = `DELETE FROM ${this.#table} WHERE ${filters.join(" OR ")}`;
-    const send = () => this.client.query(sql, params);
+    const send = () => writePatiently(this.client, sql, params);
     // Does not wait for the answer: the row may go, and another of its key come, before.
     await this.#turns.take(mutations, send, (answer) =>
       Promise.all(
@@ -203,7 +205,7 @@ class Writer<T extends object> {
 
   /** The rows as they are stored, with their `_seq`. */
   async #write(sql: string, params: unknown[]): Promise<Row[]> {
-    const answer = await this.client.query(`${sql}, _seq`, params);
+    const answer = await writePatiently(this.client, `${sql}, _seq`, params);
     return answer.rows();
   }
 

@@ -90,7 +90,7 @@ export interface QueryAnswer {
   results: StatementResult[];
   /** Milliseconds that the server took. */
   took: number;
-  /** The rows of a result as objects; of the last statement, unless its index is given. */
+  /** The rows of a result as objects; of the last statement, unless its index is given. A second `id` is `id_2`. */
   rows<T = Row>(statement?: number): T[];
 }
 
@@ -294,4 +294,51 @@ export interface SocketLike {
   onerror: ((event: never) => void) | null;
   send(text: string): void;
   close(code?: number, reason?: string): void;
+}
+
+/**
+ * One statement of a transaction, alone or with its own `$1`, `$2`, …
+ *
+ * @example
+ * ```ts
+ * const remove: TransactionStatement = ["DELETE FROM chat.messages WHERE id = $1", [7n]];
+ * await client.transaction([remove]);
+ * ```
+ */
+export type TransactionStatement = string | readonly [sql: string, params?: readonly unknown[]];
+
+/**
+ * What `follow` tells: first rows, changes, and what was missed without a connection, all alike.
+ *
+ * @example
+ * ```ts
+ * const known = new Map<unknown, Message>();
+ * function apply({ reset, rows, removed }: RowChanges<Message>): void {
+ *   if (reset) known.clear();
+ *   for (const { id } of removed) known.delete(id);
+ *   for (const row of rows) known.set(row.id, row);
+ * }
+ * ```
+ */
+export interface RowChanges<T = Row> {
+/** The rows begin anew with these: forget all before. */
+reset: boolean;
+/** New or changed; each takes the place of one with the same key. */
+rows: T[];
+/** Gone from the result; at least their keys. */
+removed: Partial<T>[];
+}
+
+/**
+ * Who hears why something that runs by itself has ended.
+ *
+ * @example
+ * ```ts
+ * const options: EndOptions = { onError: (error) => console.error(error.message) };
+ * client.presence("chat.online", { room }, options);
+ * ```
+ */
+export interface EndOptions {
+/** Without it the error is thrown as an uncaught one. */
+onError?: (error: KalamError) => void;
 }

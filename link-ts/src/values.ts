@@ -1,9 +1,12 @@
+import type { Edit, SubscriptionCoreEvent } from "./core.js";
+import { isRounded, parseExactly, longText, readDate, shortText, type TimeCell, timeCell } from "./times.js";
 import type { Field, Row } from "./types.js";
 
 /** How cells become values of JavaScript. */
 export interface ValueOptions {
-  /** TIMESTAMP and DATETIME as `Date` (to the millisecond), or as the number of microseconds since 1970. */
-  timestamps: "date" | "number";
+  /** TIMESTAMP and DATETIME as `Date`, as the number of microseconds since 1970, or as ISO 8601 text. */
+timestamps: "date" | "number" | "string";
+bigint?: "bigint" | "string" | undefined;
 }
 
 /** What the values of a column depend on. */
@@ -12,12 +15,14 @@ export type Column = Pick<Field, "name" | "data_type">;
 /** Leaves null as it is. */
 type Convert = (cell: unknown) => unknown;
 
-const MICROS_PER_MILLI = 1000;
+
 
 const toBigInt: Convert = (cell) =>
   typeof cell === "string" || typeof cell === "number" ? BigInt(cell) : cell;
 const toDate: Convert = (cell) =>
-  typeof cell === "number" ? new Date(cell / MICROS_PER_MILLI) : cell;
+  cell === null ? cell : readDate(cell as TimeCell);
+
+const toTimeText: Convert = (cell) => cell === null ? cell : longText(readDate(cell as TimeCell));
 // NaN and the infinities, which JSON does not have.
 const toNumber: Convert = (cell) =>
   typeof cell === "string" ? Number(cell) : cell;
@@ -32,10 +37,11 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
     return "Embedding" in field.data_type ? toNumbers : undefined;
   switch (field.data_type) {
     case "BigInt":
-      return toBigInt;
+      return options.bigint === "string" ? undefined : toBigInt;
     case "Timestamp":
     case "DateTime":
-      return options.timestamps === "date" ? toDate : undefined;
+      if (options.timestamps === "string") return toTimeText;
+return options.timestamps === "date" ? toDate : undefined;
     case "Float":
     case "Double":
       return toNumber;
@@ -46,16 +52,32 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
   }
 }
 
+/** Of columns with one name the first keeps it; the others are `name_2`, `name_3`, … as in the shell. */
+function distinctNames(columns: readonly Column[]): string[] {
+const written = new Set(columns.map(({ name }) => name));
+const counts = new Map<string, number>();
+return columns.map(({ name }) => {
+let count = (counts.get(name) ?? 0) + 1;
+while (count > 1 && written.has(`${name}_${count}`)) count += 1;
+counts.set(name, count);
+return count > 1 ? `${name}_${count}` : name;
+});
+}
+
 /** Turns rows of one schema into objects with values. */
 export class RowReader {
   readonly #columns: [name: string, convert: Convert | undefined][];
 
-  constructor(columns: readonly Column[], options: ValueOptions) {
-    this.#columns = columns.map((column) => [
-      column.name,
-      conversion(column, options),
-    ]);
-  }
+  /** The columns whose digits all count. */
+readonly #times: { name: string; index: number }[];
+
+constructor(columns: readonly Column[], options: ValueOptions) {
+this.#columns = distinctNames(columns).map((name, index) => [name, conversion(columns[index] as Column, options)]);
+this.#times = this.#columns.flatMap(([name, convert], index) => convert === toDate || convert === toTimeText ? { name, index } : []);
+}
+
+/** Whether parsing has rounded a time of the row. */
+readonly isRounded = (row: Row | unknown[] | undefined): boolean => this.#times.some(({ name, index }) => isRounded(Array.isArray(row) ? row[index] : row?.[name]));
 
   /** Converts the cells of an object that was just parsed, in place. */
   convert<T = Row>(row: Row): T {
@@ -64,7 +86,7 @@ export class RowReader {
     return row as T;
   }
 
-  /** An object of cells that stand in the order of the schema. Of columns with one name, the last counts. */
+  /** An object of cells that stand in the order of the schema. */
   object<T = Row>(cells: unknown[]): T {
     const row: Row = {};
     for (const [index, [name, convert]] of this.#columns.entries())
@@ -73,13 +95,21 @@ export class RowReader {
   }
 }
 
+/** The event as it is, or parsed again from its text if that has rounded a time. */
+export function exactEvent(event: SubscriptionCoreEvent, json: string, reader: RowReader | undefined): SubscriptionCoreEvent {
+if (!reader) return event;
+const { rows, old_values, reset, edits } = event as { rows?: Row[]; old_values?: Row[]; reset?: Row[]; edits?: Edit[] };
+const hasRounded = (rows ?? reset)?.some(reader.isRounded) || old_values?.some(reader.isRounded) || edits?.some((edit) => reader.isRounded(edit[2]));
+return hasRounded ? parseExactly(json) : event;
+}
+
 /** A value of JavaScript as it stands in a request. */
 export function toCell(value: unknown): unknown {
   if (value === undefined) return null;
   if (typeof value === "bigint") return value.toString();
   if (typeof value === "number" && !Number.isFinite(value))
     return String(value);
-  if (value instanceof Date) return dateCell(value);
+  if (value instanceof Date) return toCell(timeCell(value));
   if (value instanceof Uint8Array) return Array.from(value);
   if (value instanceof DataView)
     return Array.from(
@@ -94,19 +124,11 @@ export function toCell(value: unknown): unknown {
   return value;
 }
 
-/** Microseconds of these first weeks of 1970 can look like another unit, which the server refuses. */
-const AMBIGUOUS_MS = { from: 36, until: Date.UTC(1970, 2) };
 
-/** That of a date which is none is refused. */
-function dateCell(date: Date): unknown {
-  const ms = date.getTime();
-  return ms >= AMBIGUOUS_MS.from && ms < AMBIGUOUS_MS.until
-    ? date.toISOString()
-    : toCell(ms * MICROS_PER_MILLI);
-}
 
 /** One of an array, where an object stands as itself: its text would be text in the JSON column too. */
 function toItem(item: unknown): unknown {
+if (item instanceof Date) return shortText(item);
   const isObject =
     typeof item === "object" &&
     item !== null &&

@@ -5,7 +5,8 @@ use kalam_link_core::ids::{SeqId, SubscriptionId};
 use kalam_link_core::message::{Credentials, Params, SubscribeOptions};
 use kalam_link_core::session::{
     BackoffOptions, ConnectionId, CredentialsFailure, Delivery, Input, LinkState, NetworkHint,
-    Output, Session, SessionEvent, SessionOptions, Subscribe, SubscriptionEvent,
+    Output, QueryId, Session, SessionEvent, SessionOptions, SocketQuery, Subscribe,
+    SubscriptionEvent,
 };
 use kalam_link_core::time::Millis;
 use wasm_bindgen::prelude::*;
@@ -204,6 +205,27 @@ impl Link {
         self.feed(Input::Unsubscribe { id });
     }
 
+    /// Runs SQL over the socket; an event `answer` with the same number follows.
+    ///
+    /// # Errors
+    ///
+    /// As `subscribe`.
+    pub fn query(
+        &mut self,
+        number: u32,
+        sql: String,
+        params: Option<String>,
+    ) -> Result<(), JsError> {
+        self.feed(Input::Query(SocketQuery {
+            id: QueryId(number.into()),
+            sql,
+            params: read(params)?,
+            namespace: None,
+            request_id: None,
+        }));
+        Ok(())
+    }
+
     /// The seq from which another subscription to the same query can go on.
     #[wasm_bindgen(js_name = resumePoint)]
     #[must_use]
@@ -314,7 +336,7 @@ fn id(connection: f64) -> ConnectionId {
     clippy::cast_sign_loss,
     reason = "the cast saturates, and such a number was never given out"
 )]
-fn whole(number: f64) -> u64 {
+pub(crate) fn whole(number: f64) -> u64 {
     number as u64
 }
 

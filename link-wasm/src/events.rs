@@ -8,7 +8,7 @@ use kalam_link_core::message::{
     BatchControl, BatchStatus, Change, ChangeReason, ChangeType, ResyncReason, Row, SubscriptionAck,
 };
 use kalam_link_core::session::{
-    Load, SessionError, SessionEvent, SubscriptionError, SubscriptionEvent,
+    Load, QueryError, SessionError, SessionEvent, SubscriptionError, SubscriptionEvent,
 };
 use kalam_link_core::value::Field;
 
@@ -37,8 +37,15 @@ pub fn of(event: &SessionEvent) -> String {
             object.text("code", code.as_str());
             object.text("message", message);
         }
-        // The host queries over HTTP.
-        SessionEvent::Query { .. } => {}
+        SessionEvent::Query { id, outcome } => {
+            object.text("type", "answer");
+            object.number("number", Some(id.0));
+            match outcome {
+                Ok(envelope) => object.raw("envelope", envelope.as_str()),
+                Err(QueryError::Interrupted | QueryError::NotSent) => {}
+                Err(error) => object.text("refusal", &error.to_string()),
+            }
+        }
         SessionEvent::Subscription { id, event } => subscription(id, event, &mut object),
     }
     object.end()

@@ -5,7 +5,10 @@
 //! as, many at once, and the host parses them once; no row is taken apart into values here.
 //!
 //! Decides nothing about the protocol. Leaves to the host what has no part in it: sockets, timers, fetch, credentials.
+//! Programs in Rust get those too, with the feature and the module `browser`.
 
+#[cfg(all(feature = "browser", target_arch = "wasm32"))]
+pub mod browser;
 mod driver;
 mod events;
 mod mirror;
@@ -13,5 +16,5 @@ mod statements;
 mod tokens;
 
 pub use driver::{Host, Link};
-pub use statements::enclosable;
+pub use statements::{enclosable, renumbered, with_namespace};
 pub use tokens::{refresh_at_ms, websocket_url};

@@ -9,3 +9,20 @@ use wasm_bindgen::prelude::*;
 pub fn enclosable(text: &str) -> Option<String> {
     statements::enclosable(text).map(str::to_owned)
 }
+
+/// The text with `before` added to the number of each parameter, if its highest is number `count`.
+#[wasm_bindgen]
+#[must_use]
+pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
+    statements::renumbered(text, before, count)
+}
+
+/// The text of a live query with `prefix` before its table, unless that has a namespace.
+#[wasm_bindgen(js_name = withNamespace)]
+#[must_use]
+pub fn with_namespace(mut text: String, prefix: &str) -> String {
+    if let Some(at) = statements::bare_table(&text) {
+        text.insert_str(at, prefix);
+    }
+    text
+}

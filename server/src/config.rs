@@ -138,14 +138,14 @@ settings! {
         /// lets the process have files open.
         connections_max: usize = 20_000,
         /// How long a connection may take to send the headers of a request. An idle connection is closed after this
-        /// time too.
-        header_timeout_ms: u64 = 30_000,
+        /// time too: keep it above the idle time of a load balancer, commonly 60 s.
+        header_timeout_ms: u64 = 75_000,
         /// Bytes of the headers of a request.
         header_bytes_max: usize = 32_768,
         /// How long a client may take to send the body of a request.
         body_timeout_ms: u64 = 30_000,
-        /// How long a stopping server waits for the requests that it is working on.
-        drain_timeout_ms: u64 = 10_000,
+        /// How long a stopping server waits for the requests that it is working on. `docker stop` waits 10 s in all.
+        drain_timeout_ms: u64 = 5_000,
     }
     /// Where everything is kept.
     data: DataConfig {

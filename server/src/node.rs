@@ -108,6 +108,7 @@ impl Node {
         started_at: Timestamp,
     ) -> Result<Self, Error> {
         let first_password = first_start(&engine, config).await?;
+        engine.end_presence().await.map_err(Error::Engine)?;
         let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?));
         let rate = match reach {
             Reach::Loopback => None,

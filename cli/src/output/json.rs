@@ -1,16 +1,18 @@
 //! Objects by column, cells as the server sends them: what JavaScript numbers cannot hold is a string.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use kalam_link::Json;
+use kalam_link::{Field, Json};
 
 use crate::output::Rows;
 
 pub fn write_array(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
+    let names = distinct_names(rows.schema);
     out.write_all(b"[")?;
     for (index, row) in rows.rows.iter().enumerate() {
         out.write_all(if index == 0 { b"\n  " } else { b",\n  " })?;
-        write_object(rows, row, out)?;
+        write_object(&names, row, out)?;
     }
     out.write_all(if rows.rows.is_empty() {
         b"]\n"
@@ -20,20 +22,41 @@ pub fn write_array(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
 }
 
 pub fn write_lines(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
+    let names = distinct_names(rows.schema);
     for row in rows.rows {
-        write_object(rows, row, out)?;
+        write_object(&names, row, out)?;
         out.write_all(b"\n")?;
     }
     Ok(())
 }
 
-fn write_object(rows: Rows<'_>, row: &[Json], out: &mut dyn Write) -> io::Result<()> {
+/// Of columns with one name the first keeps it; the others are `name_2`, `name_3`, … as in kalam-link.
+fn distinct_names(schema: &[Field]) -> Vec<String> {
+    let written: BTreeSet<_> = schema.iter().map(|field| &field.name).collect();
+    let mut counts = BTreeMap::new();
+    schema
+        .iter()
+        .map(|Field { name, .. }| {
+            let count = counts.entry(name).or_insert(0);
+            *count += 1;
+            if *count == 1 {
+                return name.clone();
+            }
+            while written.contains(&format!("{name}_{count}")) {
+                *count += 1;
+            }
+            format!("{name}_{count}")
+        })
+        .collect()
+}
+
+fn write_object(names: &[String], row: &[Json], out: &mut dyn Write) -> io::Result<()> {
     out.write_all(b"{")?;
-    for (index, (field, cell)) in rows.schema.iter().zip(row).enumerate() {
+    for (index, (name, cell)) in names.iter().zip(row).enumerate() {
         if index > 0 {
             out.write_all(b",")?;
         }
-        serde_json::to_writer(&mut *out, &field.name)?;
+        serde_json::to_writer(&mut *out, name)?;
         out.write_all(b":")?;
         serde_json::to_writer(&mut *out, cell)?;
     }

@@ -213,6 +213,17 @@ impl ChangeBody {
     /// The message for one subscription; `with_seq` for clients that named [`Feature::Seq`](crate::message::Feature::Seq).
     #[must_use]
     pub fn frame(&self, subscription: &SubscriptionId, with_seq: bool) -> Vec<u8> {
+        self.frame_in_commit(subscription, with_seq, false)
+    }
+
+    /// The same; `more` tells a client that named [`Feature::Commits`](crate::message::Feature::Commits) that the commit goes on.
+    #[must_use]
+    pub fn frame_in_commit(
+        &self,
+        subscription: &SubscriptionId,
+        with_seq: bool,
+        more: bool,
+    ) -> Vec<u8> {
         let (fields, count) = if with_seq {
             (&*self.fields, self.base_fields + self.seq_fields)
         } else {
@@ -224,15 +235,19 @@ impl ChangeBody {
                 out.extend_from_slice(b"{\"type\":\"change\",\"subscription_id\":");
                 append_text(subscription.as_str(), &mut out);
                 out.extend_from_slice(fields);
-                out.push(b'}');
+                out.extend_from_slice(if more { b",\"more\":true}" } else { b"}" });
             }
             Serialization::Msgpack => {
-                append_map_header(count + 2, &mut out);
+                append_map_header(count + 2 + usize::from(more), &mut out);
                 append_msgpack("type", &mut out);
                 append_msgpack("change", &mut out);
                 append_msgpack("subscription_id", &mut out);
                 append_msgpack(subscription.as_str(), &mut out);
                 out.extend_from_slice(fields);
+                if more {
+                    append_msgpack("more", &mut out);
+                    append_msgpack(&true, &mut out);
+                }
             }
         }
         out

@@ -68,6 +68,7 @@ struct Fields<'a> {
     old_values: Option<Vec<Row>>,
     seq: Option<SeqId>,
     old_seq: Option<SeqId>,
+    more: bool,
     total_rows: Option<u64>,
     schema: Option<Vec<Field>>,
     key: Vec<KeyField>,
@@ -84,6 +85,10 @@ fn read(text: &str) -> Result<ServerMessage, DecodeError> {
     reader.end()?;
     let kind = fields.kind.take().ok_or_else(|| missing("type"))?;
     Ok(match &*kind {
+        "change" if fields.more => ServerMessage::PartialChange(fields.change()?),
+        "commit" => ServerMessage::Commit {
+            subscription_id: fields.subscription()?,
+        },
         "change" => ServerMessage::Change(fields.change()?),
         "initial_data_batch" => ServerMessage::InitialDataBatch {
             subscription_id: fields.subscription()?,
@@ -163,6 +168,7 @@ impl<'a> Fields<'a> {
             "old_values" => self.old_values = Some(list(value, Row::read)?),
             "seq" => self.seq = Some(SeqId(value.unsigned()?)),
             "old_seq" => self.old_seq = Some(SeqId(value.unsigned()?)),
+            "more" => self.more = value.boolean()?,
             "total_rows" => self.total_rows = Some(value.unsigned()?),
             "schema" => self.schema = Some(list(value, field)?),
             "key" => self.key = list(value, key_field)?,
@@ -269,11 +275,12 @@ fn protocol(reader: &mut Reader<'_>) -> Result<Protocol, JsonError> {
 }
 
 fn feature(reader: &mut Reader<'_>) -> Result<Feature, JsonError> {
-    const KNOWN: [Feature; 4] = [
+    const KNOWN: [Feature; 5] = [
         Feature::Resync,
         Feature::AuthExpiring,
         Feature::Pong,
         Feature::Seq,
+        Feature::Commits,
     ];
     let name = reader.text()?;
     let known = KNOWN.into_iter().find(|feature| feature.as_str() == name);

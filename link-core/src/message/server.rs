@@ -38,6 +38,13 @@ pub enum ServerMessage {
         batch_control: BatchControl,
     },
     Change(Change),
+    /// A `change` with `more`: the rows are those of no moment until one without it, or a `commit`, has followed.
+    #[serde(skip_serializing)]
+    PartialChange(Change),
+    /// Nothing more belongs to the changes before.
+    Commit {
+        subscription_id: SubscriptionId,
+    },
     /// Everything received for the subscription is void; an acknowledgement and a load follow.
     Resync {
         subscription_id: SubscriptionId,

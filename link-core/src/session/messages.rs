@@ -5,8 +5,15 @@ use super::wire_names::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
 use crate::codec::{DecodeError, Frame, decode_server, encode_client};
 use crate::ids::SubscriptionId;
-use crate::message::{ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
+use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
 use crate::time::Millis;
+
+/// Whether more changes belong to one that came.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Commit {
+    GoesOn,
+    Ended,
+}
 
 impl Session {
     pub(super) fn frame(&mut self, frame: &Frame, now: Millis) {
@@ -58,12 +65,13 @@ impl Session {
             } => self.with_subscription(&subscription_id, |subscription, _| {
                 subscription.on_batch(rows, batch_control, now)
             }),
-            ServerMessage::Change(change) => {
-                let wire = change.subscription_id.clone();
-                self.with_subscription(&wire, |subscription, seq| {
-                    subscription.on_change(change, seq, now);
+            ServerMessage::Change(change) => self.change(change, Commit::Ended, now),
+            ServerMessage::PartialChange(change) => self.change(change, Commit::GoesOn, now),
+            ServerMessage::Commit { subscription_id } => {
+                self.with_subscription(&subscription_id, |subscription, _| {
+                    subscription.on_commit(now);
                     None
-                });
+                })
             }
             ServerMessage::Resync {
                 subscription_id,
@@ -85,6 +93,17 @@ impl Session {
                 }
             }
         }
+    }
+
+    fn change(&mut self, change: Change, commit: Commit, now: Millis) {
+        let wire = change.subscription_id.clone();
+        self.with_subscription(&wire, |subscription, seq| {
+            subscription.on_change(change, seq, now);
+            if commit == Commit::Ended {
+                subscription.on_commit(now);
+            }
+            None
+        });
     }
 
     fn server_error(

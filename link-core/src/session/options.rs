@@ -3,11 +3,12 @@
 use crate::message::{Compression, Feature, Protocol, Serialization};
 
 /// What every session understands.
-pub const FEATURES: [Feature; 4] = [
+pub const FEATURES: [Feature; 5] = [
     Feature::Resync,
     Feature::AuthExpiring,
     Feature::Pong,
     Feature::Seq,
+    Feature::Commits,
 ];
 
 /// Settings of a [`Session`](super::Session).

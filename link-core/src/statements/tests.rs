@@ -157,3 +157,30 @@ proptest! {
         prop_assert_eq!(found, trimmed);
     }
 }
+
+#[test]
+fn only_parameters_are_renumbered() {
+    assert_eq!(
+        renumbered("f($2, '$1', $$ $1 $$, $1) -- $3", 9, 2).as_deref(),
+        Some("f($11, '$1', $$ $1 $$, $10) -- $3")
+    );
+    assert_eq!(renumbered("$2", 9, 1), None);
+    assert_eq!(renumbered("$1", 9, 2), None);
+}
+
+#[test]
+fn a_table_without_namespace_is_found() {
+    for (text, rest) in [
+        (
+            "select \"from\", t.from /* from a */ From\n t where a IS DISTINCT FROM b",
+            Some("t where a IS DISTINCT FROM b"),
+        ),
+        ("SUBSCRIBE TO \"T\"", Some("\"T\"")),
+        ("SUBSCRIBE TO SELECT * FROM t;", Some("t;")),
+        ("SELECT * FROM chat . t", None),
+        ("SELECT * FROM (SELECT * FROM t)", None),
+        ("SELECT * FROM", None),
+    ] {
+        assert_eq!(bare_table(text).map(|at| &text[at..]), rest, "{text}");
+    }
+}

@@ -61,7 +61,7 @@ function moduleOf(examples: Example[]): string {
     import * as link from "./src/entry/browser.js";
     import { Auth, createClient, KalamError } from "./src/entry/browser.js";
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
-    import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState } from "./src/react.js";
+    import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions } from "./src/react.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
     interface Message { id: bigint; room: string; body: string }
     interface Room { name: string }

@@ -43,7 +43,7 @@ test("what would touch every row, or is no table, is refused", () => {
   check(() => updateSet("t", {}, { a: 1 }));
   check(() => updateSet("t", { a: 1 }, {}));
   check(() => insertInto("t", []));
-  check(() => insertInto("t", [{ a: 1 }, { b: 1 }]));
+  check(() => updateSet("t", { a: 1 }, { b: undefined }));
   for (const table of ["", "a b", "t; DROP TABLE t", "a.b.c", "t--", "'t'"])
     check(() => deleteFrom(table, { a: 1 }));
 });

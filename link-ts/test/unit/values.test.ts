@@ -36,13 +36,13 @@ test("null stays null whatever the type", () => {
     expect(read(type, null)).toBeNull();
 });
 
-test("of two columns with one name the last counts, by its own type", () => {
+test("of two columns with one name each has its own type", () => {
   const fields: Field[] = [
     { name: "id", data_type: "BigInt", index: 0 },
     { name: "id", data_type: "Text", index: 1 },
   ];
   const reader = new RowReader(fields, { timestamps: "date" });
-  expect(reader.object(["1", "lobby"])).toEqual({ id: "lobby" });
+  expect(reader.object(["1", "lobby"])).toEqual({ id: 1n, id_2: "lobby" });
 });
 
 test("values become cells that lose nothing", () => {

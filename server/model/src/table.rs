@@ -165,6 +165,9 @@ pub struct TableOptions {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub write_level_is_set: bool,
     pub use_user_storage: bool,
+    /// Whether a row of a STREAM table goes with the socket that inserted it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_on_disconnect: bool,
 }
 
 impl TableOptions {
@@ -186,6 +189,7 @@ impl Default for TableOptions {
             write_level: WriteLevel::default(),
             write_level_is_set: false,
             use_user_storage: false,
+            deletes_on_disconnect: false,
         }
     }
 }

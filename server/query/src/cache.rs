@@ -32,6 +32,30 @@ pub(crate) struct Script {
     pub statements: Vec<Prepared>,
 }
 
+impl Script {
+    /// Several statements take parameters only if they are one transaction. They share them.
+    pub fn check_shared_params(&self, params: &[Json]) -> Result<(), Error> {
+        let ([first, inside @ .., last], [_, ..]) = (&self.statements[..], params) else {
+            return Ok(());
+        };
+        let is_end = |one: &Prepared| {
+            matches!(
+                one.parsed.statement,
+                Statement::Commit | Statement::Rollback
+            )
+        };
+        let is_transaction = first.parsed.statement == Statement::Begin
+            && is_end(last)
+            && !inside.iter().any(is_end);
+        match inside.iter().max_by_key(|one| one.parsed.parameters) {
+            Some(highest) if is_transaction => highest.check_params(params),
+            _ => Err(Error::ParamsWithBatch {
+                statements: self.statements.len(),
+            }),
+        }
+    }
+}
+
 /// One statement and its compiled form.
 pub(crate) struct Prepared {
     pub parsed: Parsed,
@@ -174,11 +198,16 @@ impl StatementCache {
     }
 
     /// The statements of `text`; names without namespace will mean `namespace`.
-    pub fn script(&self, namespace: &Namespace, text: &str) -> Result<Arc<Script>, Error> {
+    pub fn script(
+        &self,
+        namespace: &Namespace,
+        text: &str,
+        params: &[Json],
+    ) -> Result<Arc<Script>, Error> {
         if let Some(script) = self.scripts.get(&KeyRef { namespace, text }) {
             return Ok(script);
         }
-        let statements: Vec<_> = kalam_sql::parse(text)?
+        let statements: Vec<_> = kalam_sql::parse_with(text, params)?
             .into_iter()
             .map(Prepared::new)
             .collect();

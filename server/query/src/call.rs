@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus};
+use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Presence};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_sql::{Effort, EvalContext, RoundedParams};
@@ -32,6 +32,8 @@ pub struct RequestMeta<'a> {
     pub ws_origin: Option<WsOrigin<'a>>,
     /// Parameters that are not what was written; see [`rounded_params`](crate::rounded_params).
     pub rounded: Option<&'a RoundedParams>,
+    /// Of the socket that the request came through.
+    pub presence: Option<&'a Arc<Presence>>,
 }
 
 /// Where the client reaches the server with a WebSocket. Displays as `ws://host:port`.

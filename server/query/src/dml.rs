@@ -274,6 +274,11 @@ async fn propose(
     for table in tables.values() {
         gates.push(call.within(engine.table_gate_read(table)).await?);
     }
+    let presence = call.meta.presence.filter(|_| {
+        tables
+            .values()
+            .any(|table| table.def.options.deletes_on_disconnect)
+    });
     let request = key.map(|(key, slot)| key.record(slot, answers));
     let command = WriteCommand {
         // Not that of the statement, which may have waited or read for longer than a row of a STREAM table lives.
@@ -282,7 +287,10 @@ async fn propose(
         request,
     };
     // No deadline here: what the engine has taken is answered as it ends.
-    let applied = engine.write(command).await?;
+    let applied = match presence {
+        Some(presence) => Arc::clone(presence).write(command).await?,
+        None => engine.write(command).await?,
+    };
     drop(gates);
     Ok(applied)
 }

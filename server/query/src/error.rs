@@ -16,7 +16,7 @@ pub enum Error {
     Name(#[from] NameError),
 
     // The request.
-    #[error("parameters need exactly one statement, the request has {statements}")]
+    #[error("parameters need one statement or one transaction, the request has {statements}")]
     ParamsWithBatch { statements: usize },
     /// A statement of a batch: the code is that of its cause.
     #[error("Statement {statement} failed: {source}")]
@@ -311,9 +311,10 @@ impl Error {
             Self::StatementTooLarge { .. } => {
                 Some("write fewer rows with one statement".to_owned())
             }
-            Self::ParamsWithBatch { .. } => {
-                Some("send one statement with its parameters".to_owned())
-            }
+            Self::ParamsWithBatch { .. } => Some(
+                "send one statement with its parameters, or put all between BEGIN and COMMIT"
+                    .to_owned(),
+            ),
             Self::UnfinishedTransaction => Some("end the request with COMMIT".to_owned()),
             _ => None,
         }
@@ -329,8 +330,32 @@ impl Error {
         ServerError {
             code,
             message: self.to_string(),
-            details: None,
+            details: self.is_reuse().then(|| "REQUEST_ID_REUSED".to_owned()),
             hint: self.hint(),
+        }
+    }
+
+    /// The one CONFLICT that another try does not end.
+    fn is_reuse(&self) -> bool {
+        match self {
+            Self::Statement { source, .. } => source.is_reuse(),
+            other => matches!(other, Self::RequestReused { .. }),
+        }
+    }
+
+    /// An error of an array's element names the array.
+    pub(crate) fn with_given_numbers(self, spread: Option<&kalam_sql::Spread>) -> Self {
+        use kalam_sql::Error::Parameter;
+        match (self, spread) {
+            (Self::Statement { statement, source }, _) => Self::Statement {
+                statement,
+                source: Box::new(source.with_given_numbers(spread)),
+            },
+            (Self::Sql(Parameter { index, source }), Some(spread)) => Self::Sql(Parameter {
+                index: spread.given_number(index),
+                source,
+            }),
+            (other, _) => other,
         }
     }
 }

@@ -1,5 +1,7 @@
 //! SQL text and parameters in, results out.
 
+use std::borrow::Cow;
+use std::mem::take;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -10,6 +12,7 @@ use kalam_engine::Engine;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
 use kalam_model::{Caller, Namespace, Timestamp};
+use kalam_sql::Spread;
 use kalam_sql::statement::Statement;
 
 use crate::cache::{Prepared, Script, StatementCache};
@@ -74,7 +77,13 @@ impl Executor {
         meta: RequestMeta<'_>,
     ) -> Outcome {
         let mut results = Vec::new();
-        let ran = self.run(caller, request, meta, &mut results).await;
+        let ran = match self.spread(request) {
+            Ok((request, spread)) => self
+                .run(caller, &request, meta, &mut results)
+                .await
+                .map_err(|error| error.with_given_numbers(spread.as_ref())),
+            Err(error) => Err(error),
+        };
         Outcome {
             results,
             error: ran.err().map(|error| error.to_server_error()),
@@ -88,8 +97,37 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Result<RowStream, ServerError> {
-        let opened = self.open_stream(caller, request, meta).await;
-        opened.map_err(|error| error.to_server_error())
+        let (request, spread) = self
+            .spread(request)
+            .map_err(|error| error.to_server_error())?;
+        let opened = self.open_stream(caller, &request, meta).await;
+        opened.map_err(|error| error.with_given_numbers(spread.as_ref()).to_server_error())
+    }
+
+    /// The request with lists in the place of its arrays.
+    fn spread<'a>(
+        &self,
+        request: &'a SqlRequest,
+    ) -> Result<(Cow<'a, SqlRequest>, Option<Spread>), Error> {
+        let bytes_max = self.inner.limits.sql_bytes_max;
+        if request.sql.len() > bytes_max {
+            return Err(Error::SqlTooLarge {
+                bytes: request.sql.len(),
+                bytes_max,
+            });
+        }
+        let Some(mut spread) =
+            kalam_sql::spread_arrays(&request.sql, request.params.as_deref().unwrap_or_default())?
+        else {
+            return Ok((Cow::Borrowed(request), None));
+        };
+        let request = SqlRequest {
+            sql: take(&mut spread.sql),
+            params: Some(take(&mut spread.params)),
+            namespace_id: request.namespace_id.clone(),
+            request_id: request.request_id.clone(),
+        };
+        Ok((Cow::Owned(request), Some(spread)))
     }
 
     async fn run(
@@ -148,24 +186,13 @@ impl Executor {
         request: &'a SqlRequest,
         meta: RequestMeta<'a>,
     ) -> Result<(Arc<Script>, Call<'a>), Error> {
-        let bytes_max = self.inner.limits.sql_bytes_max;
-        if request.sql.len() > bytes_max {
-            return Err(Error::SqlTooLarge {
-                bytes: request.sql.len(),
-                bytes_max,
-            });
-        }
         let namespace = match &request.namespace_id {
             Some(name) => Namespace::new(name)?,
             None => Namespace::default_namespace(),
         };
-        let script = self.cache.script(&namespace, &request.sql)?;
         let params = request.params.as_deref().unwrap_or_default();
-        if script.statements.len() > 1 && !params.is_empty() {
-            return Err(Error::ParamsWithBatch {
-                statements: script.statements.len(),
-            });
-        }
+        let script = self.cache.script(&namespace, &request.sql, params)?;
+        script.check_shared_params(params)?;
         let call = Call {
             inner: &self.inner,
             caller,
@@ -270,18 +297,16 @@ impl Call<'_> {
                 prepared.check_params(self.params)?;
                 live::subscribe(self, subscription)
             }
-            other => Box::pin(self.run_rare(other)).await,
+            other => {
+                if !self.params.is_empty() {
+                    prepared.check_params(self.params)?;
+                }
+                Box::pin(self.run_rare(other)).await
+            }
         }
     }
 
     async fn run_rare(&self, statement: &Statement) -> Result<Answer, Error> {
-        if !self.params.is_empty() {
-            return Err(kalam_sql::Error::SuperfluousParameters {
-                given: self.params.len(),
-                used: 0,
-            }
-            .into());
-        }
         match statement {
             Statement::CreateNamespace { name, if_exists } => {
                 ddl::namespaces::create(self, name, *if_exists).await

@@ -34,7 +34,7 @@ pub(crate) fn plan(
         return bind(world, open, query, context);
     }
     // Some functions cannot be planned with an argument of unknown type.
-    let partly = with_literals(query, context, &compared(query));
+    let partly = with_literals(query, context, &(&compared(query) | &vectors(query)));
     match world.plan_once(&partly, &context.namespace) {
         Ok(open) => bind(world, open, &partly, context),
         Err(_) => world.plan_once(
@@ -66,7 +66,7 @@ fn bind(
             (open, Cow::Owned(query), given, inferred)
         }
     };
-    let patterns = patterns(&query);
+    let (patterns, vectors) = (patterns(&query), vectors(&query));
     let times = time_places::find(&open).map_err(|error| world.told(error))?;
     let mut values = Vec::with_capacity(given.len());
     for (place, index) in given.into_iter().enumerate() {
@@ -75,6 +75,8 @@ fn bind(
         let field = inferred.get(&name).and_then(Option::as_deref);
         let data_type = if patterns.contains(&name) {
             Some(DataType::Text)
+        } else if vectors.contains(&name) {
+            vector_type(json)
         } else {
             let time = times.get(&name).copied().filter(|_| json.is_number());
             field.and_then(value::own_type).or(time)
@@ -152,6 +154,47 @@ fn patterns(query: &ast::Query) -> HashSet<String> {
         Expr::Like { pattern, .. } | Expr::ILike { pattern, .. } => vec![pattern],
         _ => Vec::new(),
     })
+}
+
+/// The parameters that are vectors.
+fn vectors(query: &ast::Query) -> HashSet<String> {
+    const FUNCTIONS: [&str; 5] = [
+        "array_distance",
+        "list_distance",
+        "cosine_distance",
+        "dot_product",
+        "inner_product",
+    ];
+    parameters_among(query, |expr| match expr {
+        Expr::Cast {
+            expr,
+            data_type: ast::DataType::Custom(name, _),
+            ..
+        } if name.to_string().eq_ignore_ascii_case("EMBEDDING") => vec![expr],
+        Expr::Function(ast::Function {
+            name,
+            args: ast::FunctionArguments::List(list),
+            ..
+        }) if FUNCTIONS.contains(&&*name.to_string().to_ascii_lowercase()) => list
+            .args
+            .iter()
+            .filter_map(|argument| match argument {
+                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
+                _ => None,
+            })
+            .collect(),
+        _ => Vec::new(),
+    })
+}
+
+/// As long as the array is, or the text of one.
+fn vector_type(json: &Json) -> Option<DataType> {
+    let length = match json {
+        Json::Null => return None,
+        Json::String(text) => text.split(',').count(),
+        other => other.as_array().map_or(0, Vec::len).max(1),
+    };
+    u32::try_from(length).ok().map(DataType::Embedding)
 }
 
 /// The parameters that get a type from what they are compared with.

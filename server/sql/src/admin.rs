@@ -1,11 +1,44 @@
 //! Users, SHOW, transactions, and the statements of the language that this server answers with UNSUPPORTED.
 
 use kalam_link_core::Role;
-use sqlparser::tokenizer::Token;
+use kalam_link_core::statements::parameter_number;
+use serde_json::Value as Json;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
 use crate::input::Input;
 use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
+
+/// In CREATE, ALTER, DROP and RESTORE USER, puts a string in the place of each parameter.
+pub(crate) fn bind_account_params(
+    tokens: &mut [TokenWithSpan],
+    params: &[Json],
+) -> Result<(), Error> {
+    let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
+    if !is(1, "USER")
+        || is(2, "TABLE")
+        || !["CREATE", "ALTER", "DROP", "RESTORE"]
+            .iter()
+            .any(|verb| is(0, verb))
+    {
+        return Ok(());
+    }
+    for token in tokens {
+        if let Token::Placeholder(name) = &token.token
+            && let Some(index) = parameter_number(name)
+        {
+            let given = params
+                .get(index - 1)
+                .ok_or(Error::MissingParameter { index })?;
+            let text = given.as_str().ok_or_else(|| Error::Parameter {
+                index,
+                source: Box::new(Error::invalid("expected a text")),
+            })?;
+            token.token = Token::SingleQuotedString(text.to_owned());
+        }
+    }
+    Ok(())
+}
 
 /// After `CREATE USER`.
 pub(crate) fn create_user(input: &mut Input<'_>) -> Result<Statement, Error> {

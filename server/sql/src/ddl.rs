@@ -128,9 +128,11 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
         access_level,
         write_level: _,
         use_user_storage,
+        deletes_on_disconnect,
     } = options;
     let is_stream = kind == TableKind::Stream;
     refuse(ttl_seconds.is_some() && !is_stream, "TTL_SECONDS")?;
+    refuse(*deletes_on_disconnect && !is_stream, "ON_DISCONNECT")?;
     refuse(flush_policy.is_some() && is_stream, "FLUSH_POLICY")?;
     // What was deleted is forgotten with the rows around it.
     refuse(

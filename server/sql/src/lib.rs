@@ -4,6 +4,7 @@
 //! here touches storage, and randomness and time come in through arguments.
 
 mod admin;
+mod array_params;
 mod coerce;
 mod ddl;
 pub mod decimals;
@@ -35,6 +36,7 @@ mod testing;
 mod tokens;
 mod types;
 
+pub use array_params::{Spread, spread_arrays};
 pub use coerce::{check_json, coerce};
 pub use ddl::{COLUMNS_MAX, check_options};
 pub use defaults::compile_default;
@@ -52,7 +54,7 @@ pub use limit::Limit;
 pub use params::{bind_param, decimal_param, highest_parameter, number_param, untyped_param};
 pub use parse::{
     CODE_BYTES_MAX, Parsed, STATEMENTS_MAX, canonical, canonical_query, parse, parse_expr,
-    parse_query,
+    parse_query, parse_with,
 };
 pub use point_filter::{PointFilter, primary_key_lookup};
 pub use predicate::Predicate;

@@ -33,6 +33,10 @@ pub(crate) fn create_options(
                     options.deleted_retention_hours = Some(value.number(name, HOURS_MAX)?)
                 }
                 "USE_USER_STORAGE" => options.use_user_storage = Some(value.flag(name)?),
+                "ON_DISCONNECT" if value.as_str().eq_ignore_ascii_case("DELETE") => {
+                    options.deletes_on_disconnect = true
+                }
+                "ON_DISCONNECT" => return Err(wrong(name, "expected 'DELETE'")),
                 _ => return set_property(&mut options, name, value),
             }
             Ok(true)

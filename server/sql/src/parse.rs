@@ -4,6 +4,7 @@ use std::ops::{ControlFlow, Range};
 
 use kalam_link_core::statements::{line_and_column, split};
 use kalam_model::TableKind;
+use serde_json::Value as Json;
 use sqlparser::ast::{self, Expr, Query, UnaryOperator, Value, VisitMut, VisitorMut};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
@@ -35,6 +36,11 @@ pub struct Parsed {
 
 /// Reads every statement of a request, or none of them.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
+    parse_with(text, &[])
+}
+
+/// The same. Statements about accounts have no expressions, and take their parameters here: they must not be kept.
+pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
     if pieces.is_empty() {
         return Err(Error::Empty);
@@ -56,7 +62,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
                 pieces.len(),
             ));
         }
-        match parse_piece(piece.text) {
+        match parse_piece(piece.text, params) {
             Ok((statement, parameters)) => {
                 let range = piece.start..piece.start + piece.text.len();
                 parsed.push(Parsed {
@@ -108,9 +114,10 @@ pub(crate) fn moved(error: Error, (start_line, start_column): (u64, u64)) -> Err
     }
 }
 
-fn parse_piece(text: &str) -> Result<(Statement, usize), Error> {
+fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error> {
     let dialect = KalamDialect::default();
-    let tokens = Tokens::read(&dialect, text)?;
+    let mut tokens = Tokens::read(&dialect, text)?;
+    admin::bind_account_params(&mut tokens.list, params)?;
     refuse_inline_user(&tokens.list)?;
     let mut input = Input::new(&dialect, tokens.list);
     let statement = statement(&mut input)?;

@@ -226,6 +226,7 @@ pub struct NewOptions {
     pub access_level: Option<AccessLevel>,
     pub write_level: Option<WriteLevel>,
     pub use_user_storage: Option<bool>,
+    pub deletes_on_disconnect: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]

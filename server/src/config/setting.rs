@@ -242,16 +242,16 @@ const ANY_PORT: &str = ":*";
 impl Origins {
     pub fn new(origins: Vec<String>) -> Result<Self, String> {
         for origin in &origins {
-            let host = origin
-                .strip_prefix("https://")
-                .or_else(|| origin.strip_prefix("http://"));
-            let sound = host.is_some_and(|host| {
-                let host = host.strip_suffix(ANY_PORT).unwrap_or(host);
-                !host.is_empty()
-                    && host
-                        .chars()
-                        .all(|c| c.is_ascii_graphic() && !"/*?#@".contains(c))
-            });
+            let sound = origin
+                .split_once("://")
+                .filter(|(scheme, _)| is_scheme_of_pages(scheme))
+                .is_some_and(|(_, host)| {
+                    let host = host.strip_suffix(ANY_PORT).unwrap_or(host);
+                    !host.is_empty()
+                        && host
+                            .chars()
+                            .all(|c| c.is_ascii_graphic() && !"/*?#@".contains(c))
+                });
             if !sound {
                 return Err(format!(
                     "`{origin}` is not an origin such as `https://app.example.com`"
@@ -277,6 +277,15 @@ impl Origins {
     }
 }
 
+/// Apps and extensions have schemes of their own: `capacitor`, `tauri`, `chrome-extension`.
+fn is_scheme_of_pages(scheme: &str) -> bool {
+    scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
+        && !matches!(scheme, "ws" | "wss" | "file")
+}
+
 /// An origin or a host, less the port that it may end with.
 pub(crate) fn without_port(address: &str) -> &str {
     match address.rsplit_once(':') {
@@ -288,10 +297,10 @@ pub(crate) fn without_port(address: &str) -> &str {
 /// In lower case, and without the port that the scheme has anyway.
 fn as_browsers_send(origin: &str) -> String {
     let origin = origin.to_ascii_lowercase();
-    let port = if origin.starts_with("https:") {
-        ":443"
-    } else {
-        ":80"
+    let port = match origin.split_once(':') {
+        Some(("https", _)) => ":443",
+        Some(("http", _)) => ":80",
+        _ => "",
     };
     origin.strip_suffix(port).unwrap_or(&origin).to_owned()
 }

@@ -230,3 +230,9 @@ fn config_reference_is_up_to_date() {
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     assert_eq!(written, reference(), "run with KALAMDB_UPDATE_REFERENCE=1");
 }
+
+#[test]
+fn the_defaults_suit_load_balancers_and_docker() {
+    let server = Config::default().server;
+    assert!(server.header_timeout_ms >= 75_000 && server.drain_timeout_ms <= 8_000);
+}

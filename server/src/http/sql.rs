@@ -92,6 +92,7 @@ pub(super) async fn answer(
         client_ip: Some(peer.ip()),
         ws_origin: ws_origin(parts),
         rounded: rounded.as_deref(),
+        presence: None,
     };
     if let Some(format) = format {
         return Box::pin(run_streaming(

@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 
 use futures::FutureExt as _;
+use kalam_engine::Presence;
 use kalam_link_core::codec::Frame;
 use kalam_link_core::http::{QueryResult, SqlRequest, Status};
 use kalam_link_core::message::{Query, Serialization};
@@ -31,6 +33,7 @@ pub(super) async fn answer(
     caller: Caller,
     query: Query,
     rounded: Option<Box<RoundedParams>>,
+    presence: Arc<Presence>,
     client_ip: IpAddr,
     serialization: Serialization,
 ) -> Answered {
@@ -45,6 +48,7 @@ pub(super) async fn answer(
         client_ip: Some(client_ip),
         ws_origin: None,
         rounded: rounded.as_deref(),
+        presence: Some(&presence),
     };
     let running = RunningSql::begin(&statements.metrics);
     if let Err(failure) = statements.check_rate(&caller, &request) {

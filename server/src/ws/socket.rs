@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use kalam_engine::Presence;
 use kalam_engine::live::{Conn, Output, Peer};
 use kalam_link_core::codec::{Frame, decode_client};
 use kalam_link_core::message::{ClientMessage, Compression, Credentials, Protocol, Query};
@@ -17,6 +18,7 @@ use kalam_model::Timestamp;
 use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
 
@@ -66,6 +68,8 @@ struct Socket {
     /// Parameters of the last message that are not what was written. No other message is taken before the connection
     /// has handed out the query that it was.
     rounded: Option<Box<RoundedParams>>,
+    /// There from its first statement on.
+    presence: Option<Arc<Presence>>,
     /// Whether all that was read has been looked at.
     hungry: bool,
     /// Whether the system took no more when something was sent last.
@@ -154,6 +158,7 @@ impl Opening {
             asked,
             session,
             rounded: None,
+            presence: None,
             hungry: false,
             blocked: false,
             stopping: false,
@@ -528,11 +533,15 @@ impl Socket {
         };
         let statements = self.sockets.statements.clone();
         let serialization = self.conn.serialization();
+        let presence = self.presence.get_or_insert_with(|| {
+            Presence::new(Arc::clone(&self.sockets.engine), Handle::current())
+        });
         self.jobs.query(answer(
             statements,
             caller,
             query,
             self.rounded.take(),
+            Arc::clone(presence),
             self.address,
             serialization,
         ));

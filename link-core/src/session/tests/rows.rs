@@ -160,3 +160,47 @@ fn rows_of_a_stream_end_by_the_servers_clock() {
     assert_eq!(bench.told(), ["rows"]);
     assert_eq!(bench.ids(), [""; 0]);
 }
+
+fn partial(mut change: serde_json::Value) -> serde_json::Value {
+    change["more"] = true.into();
+    change
+}
+
+#[test]
+fn a_commit_shows_when_all_of_it_has_come() {
+    for end in [
+        delete("s", 9, 13),
+        serde_json::json!({"type": "commit", "subscription_id": "s"}),
+    ] {
+        let mut bench = live(&[1, 2]);
+        bench.receive(&partial(delete("s", 1, 11)));
+        bench.receive(&partial(insert("s", 3, 12)));
+        assert_eq!(bench.ids(), ["1", "2"]);
+        bench.receive(&end);
+        assert_eq!(bench.ids(), ["2", "3"]);
+        assert_eq!(bench.told(), ["rows"]);
+    }
+}
+
+#[test]
+fn a_commit_that_is_cut_shows_at_the_end_of_the_resume() {
+    let mut bench = live(&[1, 2]);
+    bench.receive(&partial(delete("s", 1, 11)));
+    bench.reconnect();
+    bench.receive(&ack("s"));
+    bench.receive(&delete("s", 2, 12));
+    bench.receive(&batch("s", &[3], true, Some(13)));
+    assert_eq!(bench.ids(), ["1", "2"]);
+    bench.receive(&batch("s", &[4], false, Some(14)));
+    assert_eq!(bench.ids(), ["3", "4"]);
+}
+
+#[test]
+fn half_a_commit_is_void_with_its_load() {
+    let mut bench = live(&[1]);
+    bench.receive(&partial(insert("s", 2, 11)));
+    bench.receive(&resync("s"));
+    bench.receive(&ack("s"));
+    bench.receive(&batch("s", &[3], false, Some(14)));
+    assert_eq!(bench.ids(), ["3"]);
+}

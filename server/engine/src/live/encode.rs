@@ -109,7 +109,7 @@ pub(crate) struct ShiftEncoder<'a> {
 
 impl ShiftEncoder<'_> {
     /// `seq` is that of the change behind it, or of the snapshot that it was found in.
-    pub(crate) fn frame(&self, shift: &Shift, seq: SeqId) -> Frame {
+    pub(crate) fn frame(&self, shift: &Shift, seq: SeqId, more: bool) -> Frame {
         let serialization = self.protocol.serialization;
         let shape: &Shape = &self.feed.shape;
         let row = |(seq, row): &Placed| {
@@ -143,7 +143,21 @@ impl ShiftEncoder<'_> {
             reason,
         };
         let body = ChangeBody::new(serialization, &parts);
-        let bytes = body.frame(self.id, self.protocol.has(Feature::Seq));
-        Frame::from_bytes(bytes, serialization)
+        change_frame(self.protocol, self.id, &body, more)
     }
+}
+
+/// A change as that client understands it. `more`: with it alone the client's rows are those of no moment.
+pub(crate) fn change_frame(
+    protocol: &Protocol,
+    id: &SubscriptionId,
+    body: &ChangeBody,
+    more: bool,
+) -> Frame {
+    let bytes = body.frame_in_commit(
+        id,
+        protocol.has(Feature::Seq),
+        more && protocol.has(Feature::Commits),
+    );
+    Frame::from_bytes(bytes, protocol.serialization)
 }

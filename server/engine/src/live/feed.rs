@@ -320,6 +320,8 @@ pub(crate) enum Effect {
 pub(crate) struct Routed {
     pub(crate) change: Arc<Change>,
     pub(crate) effect: Effect,
+    /// Whether later changes of the same commit concern the feed.
+    pub(crate) more: bool,
     shape: Arc<Shape>,
     bytes: usize,
     json: OnceLock<ChangeBody>,
@@ -334,6 +336,7 @@ impl Routed {
             bytes: FIXED_BYTES + change.memory_bytes(),
             change,
             effect,
+            more: false,
             shape,
             json: OnceLock::new(),
             msgpack: OnceLock::new(),

@@ -1,14 +1,16 @@
 //! Who subscribes to what, and the way of each committed change to them. Publishing never waits for a subscriber (I7):
 //! the writer hands a commit to the router's thread, and what the router cannot take becomes a resume.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::JoinHandle;
+use std::vec::Drain;
 
-use kalam_model::{Change, TableNumber, Timestamp, UserId};
+use kalam_model::{Change, SeqId, TableNumber, Timestamp, UserId};
 use kalam_store::Slice;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -283,17 +285,45 @@ impl Hub {
     }
 
     fn route_changes(&self, changes: Vec<Change>) {
+        let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
         let mut feeds = Vec::new();
-        for change in changes {
-            // Whoever joins after this has the change in its snapshot (I6).
-            self.index
-                .lock()
-                .candidates(&change, |feed| feeds.push(Arc::clone(feed)));
-            if !feeds.is_empty() {
-                let change = Arc::new(change);
-                feeds.drain(..).for_each(|feed| deliver(&feed, &change));
+        if let [change] = &changes[..] {
+            return self
+                .candidates(change, &mut feeds)
+                .for_each(|feed| deliver(&feed, change, change.seq));
+        }
+        // From behind, for the last change that means something to each feed. The feed is kept so that no other gets its address.
+        let mut lasts = BTreeMap::new();
+        for change in changes.iter().rev() {
+            for feed in self.candidates(change, &mut feeds) {
+                if let Entry::Vacant(entry) = lasts.entry(Arc::as_ptr(&feed))
+                    && !matches!(feed.judge(change), Ok(None))
+                {
+                    entry.insert((change.seq, feed));
+                }
             }
         }
+        for change in &changes {
+            for feed in self.candidates(change, &mut feeds) {
+                if let Some(&(last, _)) = lasts.get(&Arc::as_ptr(&feed))
+                    && change.seq <= last
+                {
+                    deliver(&feed, change, last);
+                }
+            }
+        }
+    }
+
+    /// The feeds that a change may concern, gathered in `room`. Whoever joins after this has the change in its snapshot (I6).
+    fn candidates<'a>(
+        &self,
+        change: &Change,
+        room: &'a mut Vec<Arc<Feed>>,
+    ) -> Drain<'a, Arc<Feed>> {
+        self.index
+            .lock()
+            .candidates(change, |feed| room.push(Arc::clone(feed)));
+        room.drain(..)
     }
 
     /// Changes of tables that nobody writes to, found by reading them. Calls for one table follow each other.
@@ -400,11 +430,12 @@ impl Hub {
     }
 }
 
-/// Tells the subscribers of a feed what the change means to it.
-fn deliver(feed: &Feed, change: &Arc<Change>) {
+/// Tells the subscribers of a feed what the change means to it. `last` is the last one of the commit that they are told.
+fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId) {
     match feed.judge(change) {
         Ok(None) => {}
-        Ok(Some(routed)) => {
+        Ok(Some(mut routed)) => {
+            routed.more = change.seq < last;
             let routed = Arc::new(routed);
             for subscriber in feed.subscribers.lock().iter() {
                 subscriber.queue.push_change(subscriber.slot, &routed);

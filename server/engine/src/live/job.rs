@@ -15,7 +15,7 @@ use kalam_sql::Subscription;
 use kalam_store::{Slice, meta};
 
 use super::Live;
-use super::encode::{ShiftEncoder, acknowledgement, without_key};
+use super::encode::{ShiftEncoder, acknowledgement, change_frame, without_key};
 use super::feed::{Feed, FeedKey, Subscriber};
 use super::hub::Membership;
 use super::index::Index;
@@ -278,7 +278,13 @@ impl Context<'_> {
         request: Request,
         resync: Option<Resync>,
     ) -> Result<Outcome, Refusal> {
-        let parsed = kalam_sql::parse_subscription(&request.sql)?;
+        let spread = kalam_sql::spread_arrays(&request.sql, &request.params)?;
+        let (sql, params) = spread
+            .as_ref()
+            .map_or((&*request.sql, &request.params), |spread| {
+                (&spread.sql, &spread.params)
+            });
+        let parsed = kalam_sql::parse_subscription(sql)?;
         let options = self.options(&request, &parsed);
         let subscriber = Arc::new(Subscriber::new(
             Arc::clone(&self.client.queue),
@@ -288,7 +294,7 @@ impl Context<'_> {
             self.pace.now,
         ));
         loop {
-            let membership = self.join(&request, &parsed, &subscriber)?;
+            let membership = self.join(&request, &parsed, params, &subscriber)?;
             let view = self.view(&membership.feed)?;
             // Nobody tells a feed that joined after the hub had ended those of an altered table. The table's catalog
             // was public before that, and also before any row of the new schema was written.
@@ -307,6 +313,7 @@ impl Context<'_> {
         &self,
         request: &Request,
         parsed: &Subscription,
+        params: &[serde_json::Value],
         subscriber: &Arc<Subscriber>,
     ) -> Result<Membership, Refusal> {
         let table = self.table(parsed)?;
@@ -315,7 +322,7 @@ impl Context<'_> {
             .caller
             .may_read(&table.def)
             .map_err(|_| not_found(parsed))?;
-        let query = parsed.bind(&table.def, &request.params, &self.client.caller.user)?;
+        let query = parsed.bind(&table.def, params, &self.client.caller.user)?;
         let limit = check_limit(&query)?;
         let key = FeedKey {
             slice: Arc::new(Slice::new(table.def.number, &scope)),
@@ -579,7 +586,7 @@ impl Context<'_> {
         };
         let frames = shifts
             .iter()
-            .map(|shift| encoder.frame(shift, seq))
+            .map(|shift| encoder.frame(shift, seq, true))
             .collect();
         Ok((frames, Next::Window(Box::new(window), seq)))
     }
@@ -648,11 +655,15 @@ impl Context<'_> {
         self.change(subscriber, &parts)
     }
 
+    /// What is read from storage is complete only with the last batch of its load, or with a `commit`.
     fn change(&self, subscriber: &Subscriber, parts: &ChangeParts<'_>) -> Frame {
-        let serialization = self.client.protocol.serialization;
-        let with_seq = self.client.protocol.has(Feature::Seq);
-        let body = ChangeBody::new(serialization, parts);
-        Frame::from_bytes(body.frame(&subscriber.id, with_seq), serialization)
+        let protocol = &self.client.protocol;
+        change_frame(
+            protocol,
+            &subscriber.id,
+            &ChangeBody::new(protocol.serialization, parts),
+            true,
+        )
     }
 }
 

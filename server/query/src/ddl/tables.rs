@@ -162,6 +162,7 @@ pub(crate) fn options(
     options.ttl_seconds = new.ttl_seconds.or(current.ttl_seconds);
     options.access_level = new.access_level.unwrap_or(current.access_level);
     options.write_level = new.write_level.unwrap_or(current.write_level);
+    options.deletes_on_disconnect |= new.deletes_on_disconnect;
     options.write_level_is_set |= new.write_level.is_some();
     options.use_user_storage = new.use_user_storage.unwrap_or(current.use_user_storage);
     if kind == TableKind::Stream && options.ttl_seconds.is_none_or(|seconds| seconds == 0) {

@@ -30,6 +30,15 @@ pub(crate) async fn evaluate(
     work: &mut Work,
     id: SliceId,
 ) -> Result<Draft, Error> {
+    if table.def.options.deletes_on_disconnect && call.meta.presence.is_none() {
+        return Err(Error::Unsupported {
+            what: format!(
+                "INSERT over HTTP into `{}`, whose rows end with their socket,",
+                table.def.id
+            ),
+            hint: Some("send it over the WebSocket: `client.presence` in kalam-link".to_owned()),
+        });
+    }
     let rows = match &statement.source {
         InsertSource::Values(cells) => from_values(call, table, plan, cells, work.budget()).await?,
         InsertSource::Query(query) => from_query(call, table, plan, query, work.budget()).await?,

@@ -68,7 +68,7 @@ pub(super) fn row(table: &TableDef) -> Vec<Value> {
 
 fn options(table: &TableDef) -> serde_json::Value {
     let options = &table.options;
-    json!({
+    let mut shown = json!({
         "storage_id": options.storage_id,
         "flush_policy": options.flush_policy.map(|policy| policy.to_string()),
         "deleted_retention_hours": options.deleted_retention_hours,
@@ -76,7 +76,11 @@ fn options(table: &TableDef) -> serde_json::Value {
         "access_level": options.access_level.as_str(),
         "write_level": table.write_level().as_str(),
         "use_user_storage": options.use_user_storage,
-    })
+    });
+    if options.deletes_on_disconnect {
+        shown["on_disconnect"] = json!("DELETE");
+    }
+    shown
 }
 
 fn columns(table: &TableDef) -> serde_json::Value {

@@ -12,14 +12,13 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use kalam_link_core::SubscriptionId;
-use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{
-    Feature, LiveErrorCode, Protocol, ResyncReason, SubscribeOptions, SubscriptionRequest,
+    Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions, SubscriptionRequest,
 };
 use kalam_model::{SeqId, Timestamp};
 
 use super::{ABOUT_SUBSCRIBE, Conn, Output};
-use crate::live::encode::ShiftEncoder;
+use crate::live::encode::{ShiftEncoder, change_frame};
 use crate::live::feed::{Feed, Routed, Status};
 use crate::live::hub::Membership;
 use crate::live::job::{Loaded, Next, Outcome, Request, Resync, Work, resync_message};
@@ -35,6 +34,8 @@ struct Sub {
     wanted: Option<Arc<()>>,
     /// None until the first rows were read.
     membership: Option<Membership>,
+    /// Whether the client may hold changes back, and has to be told when the rows are those of one moment.
+    owes_commit: bool,
     state: State,
 }
 
@@ -151,6 +152,7 @@ impl Subscriptions {
             id,
             wanted: None,
             membership: None,
+            owes_commit: false,
             state: State::Beginning {
                 kept: Kept::default(),
                 resync,
@@ -419,12 +421,24 @@ impl Conn {
                 after,
             },
         };
+        self.end_commit(slot);
         let Some(kept) = kept.0 else { return };
         if kept.overflowed {
             return self.overflowed(slot, now);
         }
         for change in kept.changes {
             self.changed(slot, change, now);
+        }
+    }
+
+    /// For changes of which none could say that it was the last.
+    fn end_commit(&mut self, slot: Slot) {
+        if let Some(sub) = self.subscriptions.get(slot)
+            && std::mem::take(&mut sub.owes_commit)
+            && self.protocol.has(Feature::Commits)
+        {
+            let subscription_id = sub.id.clone();
+            self.message(&ServerMessage::Commit { subscription_id });
         }
     }
 
@@ -444,7 +458,12 @@ impl Conn {
                     return;
                 }
                 *after = change.seq();
-                let frame = change_frame(&self.protocol, &sub.id, &change);
+                let frame = change_frame(
+                    &self.protocol,
+                    &sub.id,
+                    change.body(self.protocol.serialization),
+                    change.more,
+                );
                 if let Some(membership) = &sub.membership {
                     membership.subscriber.sent(change.seq());
                     membership.subscriber.changed(now);
@@ -465,14 +484,17 @@ impl Conn {
             membership.subscriber.sent(change.seq());
             membership.subscriber.changed(now);
         }
-        self.shift_window(slot, now, |window, feed| window.apply(feed, change));
+        self.shift_window(slot, now, change.more, |window, feed| {
+            window.apply(feed, change)
+        });
     }
 
-    /// Moves rows through a window and tells its client.
+    /// Moves rows through a window and tells its client. `more`: changes of the same commit follow.
     fn shift_window(
         &mut self,
         slot: Slot,
         now: Timestamp,
+        more: bool,
         shifts: impl FnOnce(&mut Window, &Feed) -> Vec<Shift>,
     ) {
         let Some(sub) = self.subscriptions.get(slot) else {
@@ -495,13 +517,17 @@ impl Conn {
             id: &sub.id,
             protocol: &self.protocol,
         };
-        for shift in shifts(window, feed) {
-            let frame = encoder.frame(&shift, *after);
+        let mut shifts = shifts(window, feed).into_iter().peekable();
+        while let Some(shift) = shifts.next() {
+            sub.owes_commit = more || shifts.peek().is_some() || window.needs_refill();
+            let frame = encoder.frame(&shift, *after, sub.owes_commit);
             self.output.push_back(Output::Send(frame));
         }
         *until = window.expires_ms(feed).map(Timestamp::from_unix_ms);
         if window.needs_refill() {
             self.refresh(slot, now);
+        } else if !more {
+            self.end_commit(slot);
         }
     }
 
@@ -518,6 +544,7 @@ impl Conn {
             feed: Arc::clone(&membership.feed),
             shown: window.visible().to_vec(),
         };
+        sub.owes_commit = true;
         sub.state = State::Reading(Kept::default());
         self.load(slot, work, now);
     }
@@ -551,6 +578,7 @@ impl Conn {
         let Some(membership) = &sub.membership else {
             return;
         };
+        sub.owes_commit = true;
         let work = Work::CatchUp {
             subscriber: Arc::clone(&membership.subscriber),
             feed: Arc::clone(&membership.feed),
@@ -602,15 +630,10 @@ impl Conn {
                 }
                 other => {
                     sub.state = other;
-                    self.shift_window(slot, now, |window, feed| window.expire(feed, now));
+                    let more = sub.owes_commit;
+                    self.shift_window(slot, now, more, |window, feed| window.expire(feed, now));
                 }
             }
         }
     }
-}
-
-fn change_frame(protocol: &Protocol, id: &SubscriptionId, change: &Routed) -> Frame {
-    let body = change.body(protocol.serialization);
-    let bytes = body.frame(id, protocol.has(Feature::Seq));
-    Frame::from_bytes(bytes, protocol.serialization)
 }

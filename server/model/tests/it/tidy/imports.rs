@@ -11,7 +11,7 @@ struct Allowed {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [Allowed; 11] = [
+const TABLE: [Allowed; 12] = [
     Allowed {
         package: "kalam-link-core",
         ours: &[],
@@ -25,7 +25,12 @@ const TABLE: [Allowed; 11] = [
     Allowed {
         package: "kalam-link-wasm",
         ours: &["kalam-link-core"],
-        heavy: &["wasm-bindgen"],
+        heavy: &["wasm-bindgen", "web-sys", "js-sys", "gloo", "futures"],
+    },
+    Allowed {
+        package: "kalam-example-rust-browser",
+        ours: &["kalam-link-wasm"],
+        heavy: &["wasm-bindgen", "web-sys"],
     },
     Allowed {
         package: "kalam-model",

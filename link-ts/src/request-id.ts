@@ -1,0 +1,7 @@
+/**
+ * Browsers send a POST again by themselves when a reused connection ends before the answer; with an id, it writes once.
+ * Pages without TLS have no `randomUUID`.
+ */
+export function newRequestId(): string {
+return btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(15))));
+}

@@ -1,0 +1,74 @@
+//! A WebSocket whose events become inputs of a session.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use gloo_events::EventListener;
+use kalam_link_core::codec::Frame;
+use kalam_link_core::session::{Dial, Input};
+use wasm_bindgen::prelude::*;
+use web_sys::{CloseEvent, Event, MessageEvent, WebSocket};
+
+/// Closes when it is dropped, and tells nothing after that.
+pub(super) struct Socket {
+    socket: WebSocket,
+    _listeners: [EventListener; 3],
+}
+
+impl Socket {
+    pub fn open(dial: &Dial, tell: impl Fn(Input) + 'static) -> Result<Self, JsValue> {
+        let (socket, connection, was_open) = (
+            WebSocket::new(&dial.url)?,
+            dial.connection,
+            Cell::new(false),
+        );
+        let hear = Rc::new(move |event: &Event| {
+            tell(if let Some(message) = event.dyn_ref::<MessageEvent>() {
+                Input::Frame {
+                    connection,
+                    frame: Frame::Text(message.data().as_string().unwrap_or_default()),
+                }
+            } else if let Some(close) = event.dyn_ref::<CloseEvent>() {
+                match was_open.get() {
+                    true => Input::Closed {
+                        connection,
+                        code: Some(close.code()),
+                        reason: close.reason(),
+                    },
+                    false => Input::Failed {
+                        connection,
+                        status: None,
+                        message: "could not open a socket".to_owned(),
+                    },
+                }
+            } else {
+                was_open.set(true);
+                Input::Opened { connection }
+            });
+        });
+        let listen = |name| {
+            let hear = Rc::clone(&hear);
+            EventListener::new(&socket, name, move |event| hear(event))
+        };
+        Ok(Self {
+            _listeners: ["open", "message", "close"].map(listen),
+            socket,
+        })
+    }
+
+    pub fn send(&self, text: &str) {
+        // It fails only before the socket is open, when a session sends nothing.
+        let _ = self.socket.send_with_str(text);
+    }
+
+    pub fn close(&self, code: u16, reason: &str) {
+        // It is given up in any case.
+        let _ = self.socket.close_with_code_and_reason(code, reason);
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.close(1_000, "");
+    }
+}

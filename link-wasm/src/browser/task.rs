@@ -1,0 +1,213 @@
+//! Drives a session. Everything reaches it as a message, so a listener may use the client while it is called.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use futures::StreamExt as _;
+use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender};
+use gloo_events::EventListener;
+use gloo_timers::callback::Timeout;
+use kalam_link_core::SubscriptionId;
+use kalam_link_core::codec::Frame;
+use kalam_link_core::http::ReplyError;
+use kalam_link_core::session::{
+    CredentialsFailure, CredentialsReason, Dial, Input, NetworkHint, Output, Session, SessionEvent,
+    SessionOptions, Subscribe, SubscriptionEvent,
+};
+use kalam_link_core::time::Millis;
+use wasm_bindgen::prelude::*;
+
+use super::http::{Http, UNAUTHORIZED, message_of};
+use super::socket::Socket;
+use super::{Error, LiveRows, LiveStatus};
+use crate::driver::whole;
+
+#[wasm_bindgen]
+extern "C" {
+    #[wasm_bindgen(js_namespace = performance)]
+    fn now() -> f64;
+}
+
+type Listener = Box<dyn FnMut(Result<&LiveRows, Error>)>;
+
+pub(super) enum Message {
+    Input(Input),
+    Begin(Subscribe, Listener),
+    End(SubscriptionId),
+}
+
+impl Message {
+    /// The task takes it before the next event of the page, so few wait.
+    pub fn post(self, task: &UnboundedSender<Self>) {
+        // Without the task there is no client that would miss it.
+        let _ = task.unbounded_send(self);
+    }
+}
+
+pub(super) struct Task {
+    session: Session,
+    http: Rc<Http>,
+    sender: UnboundedSender<Message>,
+    listeners: BTreeMap<SubscriptionId, Listener>,
+    socket: Option<Socket>,
+    timer: Option<(Millis, Timeout)>,
+}
+
+impl Task {
+    pub fn new(url: String, http: Rc<Http>, sender: UnboundedSender<Message>) -> Self {
+        Self {
+            session: Session::new(SessionOptions::new(url), js_sys::Math::random().to_bits()),
+            http,
+            sender,
+            listeners: BTreeMap::new(),
+            socket: None,
+            timer: None,
+        }
+    }
+
+    pub async fn run(mut self, mut messages: UnboundedReceiver<Message>) {
+        let _hints = [
+            ("online", NetworkHint::Online),
+            ("offline", NetworkHint::Offline),
+            ("focus", NetworkHint::Visible),
+        ]
+        .map(|(name, hint)| {
+            let tell = self.teller();
+            EventListener::new(js_sys::global().unchecked_ref(), name, move |_| {
+                tell(Input::Network(hint))
+            })
+        });
+        while let Some(message) = messages.next().await {
+            match message {
+                Message::Input(input) => self.feed(input),
+                Message::Begin(request, listener) => {
+                    self.listeners.insert(request.id.clone(), listener);
+                    self.feed(Input::Subscribe(request));
+                    self.feed(Input::Connect);
+                }
+                Message::End(id) => {
+                    self.listeners.remove(&id);
+                    self.feed(Input::Unsubscribe { id });
+                }
+            }
+        }
+    }
+
+    fn teller(&self) -> impl Fn(Input) + use<> {
+        let sender = self.sender.clone();
+        move |input| Message::Input(input).post(&sender)
+    }
+
+    fn feed(&mut self, input: Input) {
+        let now = Millis(whole(now()));
+        if matches!(input, Input::Timer) {
+            self.timer = None;
+        }
+        self.session.handle_input(input, now);
+        loop {
+            match (self.session.poll_output(now), &self.socket) {
+                (Output::Wait(deadline), _) => return self.wait(deadline, now),
+                (Output::Dial(dial), _) => self.dial(&dial),
+                (
+                    Output::Send {
+                        frame: Frame::Text(text),
+                        ..
+                    },
+                    Some(socket),
+                ) => socket.send(&text),
+                (Output::Close { code, reason, .. }, Some(socket)) => socket.close(code, reason),
+                (Output::Send { .. } | Output::Close { .. }, _) => {}
+                (Output::NeedCredentials(reason), _) => self.ask(reason),
+                (Output::Event(event), _) => self.tell(event),
+            }
+        }
+    }
+
+    /// The deadline moves with every frame. A timer that rings too early costs less than a new one each time.
+    fn wait(&mut self, deadline: Option<Millis>, now: Millis) {
+        if let Some(at) = deadline
+            && self.timer.as_ref().is_none_or(|(set, _)| at < *set)
+        {
+            let (tell, delay) = (
+                self.teller(),
+                i32::try_from(at.since_ms(now) + 1).unwrap_or(i32::MAX),
+            );
+            self.timer = Some((
+                at,
+                Timeout::new(delay.unsigned_abs(), move || tell(Input::Timer)),
+            ));
+        }
+    }
+
+    fn dial(&mut self, dial: &Dial) {
+        match Socket::open(dial, self.teller()) {
+            Ok(socket) => self.socket = Some(socket),
+            Err(error) => self.teller()(Input::Failed {
+                connection: dial.connection,
+                status: None,
+                message: message_of(&error),
+            }),
+        }
+    }
+
+    fn ask(&self, reason: CredentialsReason) {
+        let (http, tell) = (Rc::clone(&self.http), self.teller());
+        let has_rows = self
+            .listeners
+            .keys()
+            .filter_map(|id| self.session.rows(id))
+            .any(|rows| rows.status() != LiveStatus::Loading);
+        wasm_bindgen_futures::spawn_local(async move {
+            if reason != CredentialsReason::Connect {
+                http.forget_token().await;
+            }
+            tell(http.credentials().await.map_or_else(
+                |error| {
+                    let failure = match error {
+                        Error::Reply(ReplyError::Auth {
+                            status: UNAUTHORIZED,
+                            ..
+                        }) => CredentialsFailure::Permanent,
+                        // A function that has worked before fails while the network is gone.
+                        Error::NoToken(_) if !has_rows => CredentialsFailure::Permanent,
+                        _ => CredentialsFailure::Temporary,
+                    };
+                    Input::CredentialsFailed {
+                        failure,
+                        message: error.to_string(),
+                    }
+                },
+                Input::Credentials,
+            ));
+        });
+    }
+
+    fn tell(&mut self, event: SessionEvent) {
+        match event {
+            SessionEvent::Failed(error) => {
+                for listener in self.listeners.values_mut() {
+                    listener(Err(error.clone().into()));
+                }
+            }
+            SessionEvent::Subscription {
+                id,
+                event: SubscriptionEvent::Ended(error),
+            } => {
+                if let Some(mut listener) = self.listeners.remove(&id) {
+                    listener(Err(error.into()));
+                }
+            }
+            SessionEvent::Subscription {
+                id,
+                event: SubscriptionEvent::RowsChanged,
+            } => {
+                if let Some((listener, rows)) =
+                    self.listeners.get_mut(&id).zip(self.session.rows(&id))
+                {
+                    listener(Ok(rows));
+                }
+            }
+            _ => {}
+        }
+    }
+}

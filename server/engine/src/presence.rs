@@ -1,0 +1,170 @@
+//! Rows that end with the socket that inserted them: those of STREAM tables with `ON_DISCONNECT='DELETE'`.
+//!
+//! Which rows a socket has is known in memory only. No socket outlives its server, so a start ends all such rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kalam_model::{
+    Applied, Mutation, Rejection, Scope, SeqId, TableDef, TableNumber, TableWrite, Timestamp,
+    WriteCommand,
+};
+use kalam_store::{Slice, stream};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+
+use crate::Engine;
+use crate::error::Error;
+
+/// Rows that one command deletes.
+const DELETED_AT_ONCE: usize = 1_024;
+
+/// Others may delete the same rows or alter the table meanwhile. What stays ends with its TTL.
+const TRIES_MAX: usize = 8;
+
+/// The rows of one socket. They are deleted when it is dropped.
+pub struct Presence {
+    engine: Arc<Engine>,
+    runtime: Handle,
+    /// No more than the socket inserts within one TTL.
+    rows: Mutex<BTreeMap<(TableNumber, Scope), BTreeSet<SeqId>>>,
+}
+
+impl std::fmt::Debug for Presence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Presence").finish_non_exhaustive()
+    }
+}
+
+impl Presence {
+    #[must_use]
+    pub fn new(engine: Arc<Engine>, runtime: Handle) -> Arc<Self> {
+        Arc::new(Self {
+            engine,
+            runtime,
+            rows: Mutex::default(),
+        })
+    }
+
+    /// [`Engine::write`] in a task of its own: rows that are written while the socket ends go too.
+    pub async fn write(self: Arc<Self>, command: WriteCommand) -> Result<Applied, Error> {
+        let written = self.runtime.clone().spawn(async move {
+            let applied = self.engine.write(command.clone()).await?;
+            if let Applied::Written(outcome) = &applied {
+                self.note(command, outcome.first_seq);
+            }
+            Ok(applied)
+        });
+        written.await.map_err(|_| Error::ShuttingDown)?
+    }
+
+    fn note(&self, command: WriteCommand, first_seq: SeqId) {
+        let (catalog, mut rows, mut next) = (self.engine.catalog(), self.rows.lock(), first_seq.0);
+        for write in command.writes {
+            if let Some(table) = catalog.table_by_number(write.table)
+                && table.def.options.deletes_on_disconnect
+            {
+                let seqs = rows.entry((write.table, write.scope)).or_default();
+                *seqs = seqs.split_off(&stream::floor_of(&table.def.options, command.time));
+                for (seq, mutation) in (next..).zip(&write.mutations) {
+                    match mutation {
+                        Mutation::Delete { old_seq, .. } => seqs.remove(old_seq),
+                        _ => seqs.insert(SeqId(seq)),
+                    };
+                }
+            }
+            next += write.mutations.len() as u64;
+        }
+    }
+}
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        for ((table, scope), seqs) in std::mem::take(self.rows.get_mut()) {
+            let engine = Arc::clone(&self.engine);
+            self.runtime.spawn(async move {
+                for seqs in Vec::from_iter(seqs).chunks(DELETED_AT_ONCE) {
+                    match delete(&engine, table, &scope, seqs).await {
+                        Ok(()) | Err(Error::ShuttingDown) => {}
+                        Err(error) => {
+                            tracing::warn!(%error, "rows of a closed socket stay until they expire")
+                        }
+                    }
+                }
+            });
+        }
+    }
+}
+
+async fn delete(
+    engine: &Engine,
+    number: TableNumber,
+    scope: &Scope,
+    seqs: &[SeqId],
+) -> Result<(), Error> {
+    for _ in 0..TRIES_MAX {
+        let Some(table) = engine.catalog().table_by_number(number).cloned() else {
+            return Ok(());
+        };
+        let (snapshot, slice, time) = (
+            engine.snapshot(),
+            Slice::new(number, scope),
+            Timestamp::now(),
+        );
+        let mut mutations = Vec::new();
+        for &old_seq in seqs {
+            if old_seq >= stream::floor_of(&table.def.options, time)
+                && stream::get(&snapshot, &slice, table.layouts.ttls(), old_seq)?.is_some()
+            {
+                mutations.push(Mutation::Delete {
+                    old_seq,
+                    old: None,
+                    key: None,
+                });
+            }
+        }
+        if mutations.is_empty() {
+            return Ok(());
+        }
+        let writes = vec![TableWrite {
+            table: number,
+            schema_version: table.def.schema_version,
+            scope: scope.clone(),
+            omits_old_rows: false,
+            mutations,
+        }];
+        match engine
+            .write(WriteCommand {
+                time,
+                writes,
+                request: None,
+            })
+            .await?
+        {
+            Applied::Rejected(Rejection::Stale | Rejection::SchemaChanged { .. }) => {}
+            _ => return Ok(()),
+        }
+    }
+    Err(Error::Conflict)
+}
+
+impl Engine {
+    /// Ends the rows that sockets of the last run have left. Call it before the first socket opens.
+    ///
+    /// It makes a new version of each such table, so that subscribers who resume load anew.
+    pub async fn end_presence(&self) -> Result<(), Error> {
+        let tables = Vec::from_iter(
+            self.catalog()
+                .tables()
+                .filter(|table| table.def.options.deletes_on_disconnect)
+                .cloned(),
+        );
+        for table in tables {
+            let mut def = TableDef::clone(&table.def);
+            def.schema_version += 1;
+            def.options.expired_below = Some(self.last_seq()?.next(0));
+            self.alter_table(def).await?;
+        }
+        Ok(())
+    }
+}

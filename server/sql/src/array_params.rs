@@ -1,0 +1,176 @@
+//! Arrays as parameters. `= ANY($1)` becomes `IN (…)` and `<> ALL($1)` becomes `NOT IN (…)` before the text is parsed, with a
+//! new parameter for each element. So keys, indexes, writes and live queries treat an array as they treat a list.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use kalam_link_core::statements::{Piece, parameter_number, pieces};
+use serde_json::Value as Json;
+
+use crate::error::Error;
+use crate::parse::CODE_BYTES_MAX;
+use crate::tokens::PARAMETERS_MAX;
+
+/// A request whose arrays are spread.
+#[derive(Debug)]
+pub struct Spread {
+    pub sql: String,
+    /// Those that were given, then the elements.
+    pub params: Vec<Json>,
+    /// By the number of each array, those of its elements.
+    elements: BTreeMap<usize, Range<usize>>,
+}
+
+/// A comparison with the elements of a parameter.
+struct Comparison<'a> {
+    is_negated: bool,
+    number: usize,
+    /// Of `$1::BIGINT[]`.
+    element_type: Option<&'a str>,
+    /// How many pieces it is written with.
+    pieces: usize,
+}
+
+/// `None` if there is nothing to spread, or if the parameters are not as many as the text names: the caller says that.
+pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error> {
+    if !params.iter().any(Json::is_array) {
+        return Ok(None);
+    }
+    let (starts, code) = code_pieces(sql);
+    if code.iter().copied().filter_map(parameter_number).max() != Some(params.len())
+        || !code.iter().any(|piece| is_any(piece) || is_all(piece))
+    {
+        return Ok(None);
+    }
+    let mut spread = Spread {
+        sql: String::new(),
+        params: params.to_vec(),
+        elements: BTreeMap::new(),
+    };
+    let (mut at, mut copied, mut used_whole) = (0, 0, BTreeSet::new());
+    while at < code.len() {
+        // The sign may be the second half of `<=` or `>=`.
+        let comparison = Comparison::read(&code[at..])
+            .filter(|_| at > 0 && !matches!(code[at - 1], "<" | ">" | "!"));
+        if let Some(comparison) = comparison
+            && let Some(array) = params[comparison.number - 1].as_array()
+        {
+            spread.sql.push_str(&sql[copied..starts[at]]);
+            spread.write(&comparison, array, sql.len() + CODE_BYTES_MAX)?;
+            at += comparison.pieces;
+            copied = starts[at - 1] + 1;
+        } else {
+            used_whole.extend(parameter_number(code[at]));
+            at += 1;
+        }
+    }
+    spread.sql.push_str(&sql[copied..]);
+    for number in spread
+        .elements
+        .keys()
+        .filter(|number| !used_whole.contains(number))
+    {
+        spread.params[number - 1] = Json::Null;
+    }
+    Ok((copied > 0).then_some(spread))
+}
+
+/// The pieces that are neither space nor comment, and where they begin.
+fn code_pieces(sql: &str) -> (Vec<usize>, Vec<&str>) {
+    let mut end = 0;
+    pieces(sql)
+        .filter_map(|(kind, piece)| {
+            end += piece.len();
+            (!matches!(kind, Piece::Space | Piece::Comment)).then_some((end - piece.len(), piece))
+        })
+        .unzip()
+}
+
+fn is_any(word: &str) -> bool {
+    word.eq_ignore_ascii_case("ANY") || word.eq_ignore_ascii_case("SOME")
+}
+
+fn is_all(word: &str) -> bool {
+    word.eq_ignore_ascii_case("ALL")
+}
+
+impl<'a> Comparison<'a> {
+    fn read(code: &[&'a str]) -> Option<Self> {
+        let (is_negated, inside) = match code {
+            ["=", word, "(", inside @ ..] if is_any(word) => (false, inside),
+            ["<", ">", word, "(", inside @ ..] | ["!", "=", word, "(", inside @ ..]
+                if is_all(word) =>
+            {
+                (true, inside)
+            }
+            _ => return None,
+        };
+        let (parameter, element_type, rest) = match inside {
+            [parameter, ")", rest @ ..] => (parameter, None, rest),
+            [parameter, ":", ":", name, "[", "]", ")", rest @ ..] => (parameter, Some(*name), rest),
+            _ => return None,
+        };
+        Some(Self {
+            is_negated,
+            number: parameter_number(parameter).filter(|number| *number > 0)?,
+            element_type,
+            pieces: code.len() - rest.len(),
+        })
+    }
+}
+
+impl Spread {
+    fn write(
+        &mut self,
+        comparison: &Comparison<'_>,
+        array: &[Json],
+        bytes_max: usize,
+    ) -> Result<(), Error> {
+        let numbers = self.elements.entry(comparison.number).or_insert_with(|| {
+            let first = self.params.len() + 1;
+            self.params.extend_from_slice(if array.is_empty() {
+                &[Json::Null]
+            } else {
+                array
+            });
+            first..self.params.len() + 1
+        });
+        if self.params.len() > PARAMETERS_MAX {
+            return Err(Error::TooMany {
+                what: "parameters and elements of arrays",
+                max: PARAMETERS_MAX,
+            });
+        }
+        // SQL has no empty list, and nothing is in it: not even NULL is unknown there.
+        let (before, after) = match (array.is_empty(), comparison.is_negated) {
+            (false, false) => (" IN (", ")"),
+            (false, true) => (" NOT IN (", ")"),
+            (true, false) => (" IN (", ") IS TRUE "),
+            (true, true) => (" IN (", ") IS NOT TRUE "),
+        };
+        let cast = comparison
+            .element_type
+            .map(|name| format!("::{name}"))
+            .unwrap_or_default();
+        for number in numbers.clone() {
+            let before = if number == numbers.start { before } else { "," };
+            self.sql.push_str(&format!("{before}${number}{cast}"));
+            if self.sql.len() > bytes_max {
+                return Err(Error::TooLong {
+                    max: CODE_BYTES_MAX,
+                });
+            }
+        }
+        self.sql.push_str(after);
+        Ok(())
+    }
+
+    /// The number by which the sender knows a parameter: for an element, that of its array.
+    #[must_use]
+    pub fn given_number(&self, number: usize) -> usize {
+        self.elements
+            .iter()
+            .find(|(_, elements)| elements.contains(&number))
+            .map_or(number, |(array, _)| *array)
+    }
+}
