@@ -14,6 +14,14 @@ CREATE TABLE IF NOT EXISTS chat_app.messages (
   sent_at TIMESTAMP NOT NULL DEFAULT NOW()
 ) WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC', WRITE_LEVEL='PUBLIC');
 
+CREATE INDEX IF NOT EXISTS messages_by_room ON chat_app.messages (room, id);
+
+-- Who is in which room, as long as their page is connected.
+CREATE TABLE IF NOT EXISTS chat_app.online (
+  name TEXT NOT NULL DEFAULT CURRENT_USER(),
+  room TEXT NOT NULL
+) WITH (TYPE='STREAM', TTL_SECONDS=600, ACCESS_LEVEL='PUBLIC', ON_DISCONNECT='DELETE');
+
 -- Who types is known for four seconds, and then forgotten.
 CREATE TABLE IF NOT EXISTS chat_app.typing (
   author TEXT PRIMARY KEY,
@@ -28,3 +36,4 @@ ON CONFLICT (name) DO NOTHING;
 
 CREATE USER 'anna' WITH PASSWORD 'Wonderland-1865' ROLE 'user';
 CREATE USER 'ben' WITH PASSWORD 'Builder-1999' ROLE 'user';
+CREATE USER 'assistant' WITH PASSWORD 'Difference-1822' ROLE 'user';

@@ -8,12 +8,12 @@ import * as link from "../../dist/node.js";
 import * as collections from "../../dist/tanstack-db.js";
 import { TestServer } from "../support/server.js";
 
-const text = ["../../README.md", "../../../docs/sdk/javascript.md"]
-  .map((name) => readFileSync(join(import.meta.dirname, name), "utf8"))
-  .join("\n");
-const blocks = [...text.matchAll(/^```ts( first)?\n(.*?)^```$/gms)].map(
-  ([, , code]) => code ?? "",
-);
+function blocksOf(name: string): string[] {
+const text = readFileSync(join(import.meta.dirname, name), "utf8");
+return [...text.matchAll(/^```ts( first)?\n(.*?)^```$/gms)].map(([, , code]) => code ?? "");
+}
+
+const blocks = ["../../README.md", "../../../docs/sdk/javascript.md"].flatMap(blocksOf);
 
 const modules: Record<string, unknown> = {
   "kalam-link": link,
@@ -75,4 +75,13 @@ test("every other block runs", async () => {
         ["TABLE_NOT_FOUND", expect.stringContaining("chat.messages")],
       ]);
   }
+});
+
+test("the programs of the first release's README run unchanged", async () => {
+await run('await client.query("DROP NAMESPACE IF EXISTS chat CASCADE")');
+const said: unknown[][] = [];
+for (const block of blocksOf("../released/readme.txt")) said.push(...(await run(block)));
+expect(said[0]).toEqual([["Mountains or the sea?"]]);
+expect(said).toContainEqual(["live", 1]);
+expect(said.at(-1)).toEqual([["The sea!", "Mountains or the sea?"]]);
 });

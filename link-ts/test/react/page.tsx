@@ -27,7 +27,8 @@ function Live({ room }: { room: string }) {
     "SELECT * FROM hooks.notes WHERE room = $1 ORDER BY id",
     [room],
   );
-  return (
+  globalThis.shown.push(`${room} ${status} ${rows[0]?.body}`);
+return (
     <p id="live" data-status={status}>
       {error?.code}
       {rows.map(({ body }) => body).join(",")}

@@ -1,8 +1,8 @@
 // A server of its own for each test file: free port, temporary folder.
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { homedir, tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 
 const ROOT_PASSWORD = "Root-secret-123";
 
@@ -64,7 +64,13 @@ export class TestServer {
     });
   }
 
-  /** Ends as a crash does, or politely. */
+  /** Runs the shell as root, and returns what it printed. */
+shell(...args: string[]): string {
+const login = ["--url", this.url, "-u", this.user, "--password", this.password];
+return execFileSync(join(dirname(binary), "kalam"), [...args, ...login], { encoding: "utf8", stdio: "pipe", env: { ...process.env, HOME: this.folder } });
+}
+
+/** Ends as a crash does, or politely. */
   async stop(signal: "SIGKILL" | "SIGTERM" = "SIGTERM"): Promise<void> {
     const child = this.#process;
     if (!child || child.exitCode !== null) return;

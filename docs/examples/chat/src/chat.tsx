@@ -3,6 +3,7 @@ import { useState } from "react";
 import { Avatar } from "./avatar";
 import { Composer } from "./composer";
 import { Messages } from "./messages";
+import { Online } from "./online";
 import { useOutbox } from "./outbox";
 import type { Rooms } from "./schema";
 import { Typing } from "./typing";
@@ -53,11 +54,12 @@ export function Chat(props: { user: string; onLeave: () => void }) {
             <h2># {name}</h2>
             <p>{room?.topic}</p>
           </div>
-          <output className="status" data-status={status}>
+          <Online room={name} />
+<output className="status" data-status={status}>
             {STATUS[status]}
           </output>
         </header>
-        <Messages room={name} user={props.user} outbox={outbox} />
+        <Messages key={name} room={name} user={props.user} outbox={outbox} />
         <Typing room={name} user={props.user} />
         <Composer room={name} user={props.user} send={outbox.send} />
       </main>

@@ -1,5 +1,5 @@
-import { useLiveQuery } from "kalam-link/react";
-import { useLayoutEffect, useRef } from "react";
+import { useLiveList } from "kalam-link/react";
+import { memo, type UIEvent, useLayoutEffect, useRef } from "react";
 import { Avatar } from "./avatar";
 import type { Outbox } from "./outbox";
 import type { Messages as Message } from "./schema";
@@ -11,22 +11,22 @@ export function Messages(props: {
   user: string;
   outbox: Outbox;
 }) {
-  const { rows, status, error } = useLiveQuery<Message>(
-    "SELECT * FROM chat_app.messages WHERE room = $1 ORDER BY id DESC LIMIT 100",
-    [props.room],
-  );
-  const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
-  const list = useRef<HTMLOListElement>(null);
-  const newest = rows[0]?.id;
-  // biome-ignore lint/correctness/useExhaustiveDependencies: what is new is at the end.
-  useLayoutEffect(() => {
-    list.current?.scrollTo({ top: list.current.scrollHeight });
-  }, [newest, unsent.length]);
+  const { rows, status, error, hasMore, isLoadingMore, loadMore } = useLiveList<Message>({ table: "chat_app.messages", where: "room = $1", params: [props.room], by: "id", descending: true, pageSize: 200 });
+const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
+  // It scrolls from its end, so older rows move nothing, and a reader at the end stays there.
+const history = useRef<HTMLDivElement>(null);
+useLayoutEffect(() => {
+if (unsent.length > 0) history.current?.scrollTo({ top: 0 });
+}, [unsent.length]);
+const scrolled = ({ currentTarget: box }: UIEvent) => {
+if (box.scrollHeight + box.scrollTop < 2 * box.clientHeight) loadMore();
+};
 
   if (error) return <p role="alert">{error.message}</p>;
   const isEmpty = status === "live" && rows.length + unsent.length === 0;
   return (
-    <ol className="messages" ref={list} aria-busy={status === "loading"}>
+    <div className="history" ref={history} onScroll={scrolled}><ol className="messages" aria-busy={status === "loading" || isLoadingMore}>
+{hasMore && <li className="hint">Loading older messages</li>}
       {isEmpty && <li className="hint">Nobody has said anything here yet.</li>}
       {rows.toReversed().map((message, index, all) => (
         <Line
@@ -44,11 +44,11 @@ export function Messages(props: {
           </div>
         </li>
       ))}
-    </ol>
+    </ol></div>
   );
 }
 
-function Line(props: { message: Message; isOwn: boolean; isFirst: boolean }) {
+const Line = memo(function Line(props: { message: Message; isOwn: boolean; isFirst: boolean }) {
   const { author, body, sent_at } = props.message;
   return (
     <li className={props.isOwn ? "message own" : "message"}>
@@ -65,4 +65,4 @@ function Line(props: { message: Message; isOwn: boolean; isFirst: boolean }) {
       </div>
     </li>
   );
-}
+});

@@ -9,6 +9,12 @@ export interface Messages {
   sent_at: Date;
 }
 
+/** A row of `chat_app.online`. */
+export interface Online {
+  name: string;
+  room: string;
+}
+
 /** A row of `chat_app.rooms`. */
 export interface Rooms {
   name: string;
@@ -24,6 +30,7 @@ export interface Typing {
 /** The tables of `chat_app` by name. */
 export interface Tables {
   "chat_app.messages": Messages;
+  "chat_app.online": Online;
   "chat_app.rooms": Rooms;
   "chat_app.typing": Typing;
 }
