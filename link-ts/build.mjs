@@ -1,6 +1,12 @@
 // Builds the npm package: Rust to wasm, wasm into JavaScript, JavaScript and types into dist/.
 import { execFileSync } from "node:child_process";
-import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  copyFileSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -28,13 +34,13 @@ const run = (command, args) =>
 
 function compile() {
   rmSync(wasm, { recursive: true, force: true });
-run("wasm-pack", [
-...["build", "--target", "web", "--profile", "wasm", "--out-dir", wasm],
-// It would download wasm-bindgen and wasm-opt.
-...["--mode", "no-install", "--no-opt", "--no-pack"],
-...["link-wasm", "--locked", "--target-dir", target],
-]);
-const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
+  run("wasm-pack", [
+    ...["build", "--target", "web", "--profile", "wasm", "--out-dir", wasm],
+    // It would download wasm-bindgen and wasm-opt.
+    ...["--mode", "no-install", "--no-opt", "--no-pack"],
+    ...["link-wasm", "--locked", "--target-dir", target],
+  ]);
+  const optimizer = fileURLToPath(import.meta.resolve("binaryen/bin/wasm-opt"));
   run(process.execPath, [
     optimizer,
     ...["-Oz", "--strip-debug", "--strip-producers", ...FEATURES],
@@ -106,8 +112,8 @@ var [TextEncoder, TextDecoder, DecompressionStream] = [["TextEncoder", "util"], 
   .map(([name, from]) => globalThis[name] ?? module.require(from)[name]);`;
 
 function prepend(name, code) {
-const file = join(dist, name);
-writeFileSync(file, `${code}\n${readFileSync(file, "utf8")}`);
+  const file = join(dist, name);
+  writeFileSync(file, `${code}\n${readFileSync(file, "utf8")}`);
 }
 
 async function bundle() {
@@ -115,13 +121,19 @@ async function bundle() {
   const entry = (name) => ({ [name]: join(here, "src/entry", `${name}.ts`) });
   await build({
     ...common,
-    format: ["esm"], entry: entry("browser"),
+    format: ["esm"],
+    entry: entry("browser"),
     // Chromium then compiles all of it while it loads, beside the page, and not function by function at the first call.
     banner: { js: "//# allFunctionsCalledOnLoad" },
   });
-  await build({ ...common, format: ["cjs"], entry: entry("browser"), dts: false });
-prepend("browser.cjs", JSDOM_GLOBALS);
-await build({ ...common, format: ["esm", "cjs"], entry: entry("node") });
+  await build({
+    ...common,
+    format: ["cjs"],
+    entry: entry("browser"),
+    dts: false,
+  });
+  prepend("browser.cjs", JSDOM_GLOBALS);
+  await build({ ...common, format: ["esm", "cjs"], entry: entry("node") });
   await build({ ...common, format: ["esm"], entry: entry("workerd") });
   const parts = { react: "react.tsx", "tanstack-db": "tanstack-db.ts" };
   for (const [name, file] of Object.entries(parts))
@@ -132,8 +144,8 @@ await build({ ...common, format: ["esm", "cjs"], entry: entry("node") });
       entry: { [name]: join(here, "src", file) },
     });
   // Bundling drops directives.
-for (const name of ["react.js", "react.cjs"]) prepend(name, '"use client";');
-mkdirSync(join(dist, "wasm"), { recursive: true });
+  for (const name of ["react.js", "react.cjs"]) prepend(name, '"use client";');
+  mkdirSync(join(dist, "wasm"), { recursive: true });
   copyFileSync(BOUND, join(dist, "wasm", `${CRATE}_bg.wasm`));
 }
 

@@ -3,25 +3,34 @@ import { Connection } from "./connection.js";
 import { enclosable, loadCore, refreshAt } from "./core.js";
 import { KalamError, uncaught } from "./errors.js";
 import { asChanges } from "./follow.js";
-import { Presence } from "./presence.js";
-import { parseExactly } from "./times.js";
-import { inTransaction } from "./transaction.js";
 import type { SocketConstructor } from "./host.js";
 import { type Envelope, Http, httpAddress } from "./http.js";
 import type { LiveQuery } from "./live.js";
 import type { Platform } from "./platform.js";
+import { Presence } from "./presence.js";
 import { runQuery } from "./query.js";
-import { deleteFrom, insertInto, named, qualified, updateSet } from "./statements.js";
+import {
+  deleteFrom,
+  insertInto,
+  named,
+  qualified,
+  updateSet,
+} from "./statements.js";
 import { Subscriptions } from "./subscriptions.js";
+import { parseExactly } from "./times.js";
+import { inTransaction } from "./transaction.js";
 import type {
+  EndOptions,
   LiveOptions,
   QueryAnswer,
   QueryOptions,
   ReconnectOptions,
   Row,
+  RowChanges,
   SubscribeOptions,
   SubscriptionEvent,
-  SubscriptionInfo, EndOptions, RowChanges, TransactionStatement,
+  SubscriptionInfo,
+  TransactionStatement,
 } from "./types.js";
 import { RowReader, type ValueOptions } from "./values.js";
 
@@ -48,9 +57,9 @@ export interface ClientOptions {
   /** Namespace of names without one. */
   namespace?: string;
   /** TIMESTAMP and DATETIME as `Date`, as the number of microseconds since 1970, or as ISO 8601 text (`date`). */
-timestamps?: ValueOptions["timestamps"];
-/** BIGINT as `bigint`, or as text, which `JSON.stringify` takes (`bigint`). */
-bigint?: "bigint" | "string";
+  timestamps?: ValueOptions["timestamps"];
+  /** BIGINT as `bigint`, or as text, which `JSON.stringify` takes (`bigint`). */
+  bigint?: "bigint" | "string";
   reconnect?: ReconnectOptions;
   /** Instead of the platform's own. */
   fetch?: typeof fetch;
@@ -83,7 +92,10 @@ export class KalamClient {
     this.#platform = platform;
     this.namespace = options.namespace;
     const urls = [options.url].flat().map(httpAddress);
-    this.#values = { timestamps: options.timestamps ?? "date", bigint: options.bigint };
+    this.#values = {
+      timestamps: options.timestamps ?? "date",
+      bigint: options.bigint,
+    };
     this.#http = new Http(urls, options.fetch ?? globalThis.fetch);
     this.#tokens = new TokenSource(this.#http, authOf(options), refreshAt);
     this.#connection = new Connection({
@@ -93,7 +105,7 @@ export class KalamClient {
       tokens: this.#tokens,
       socket: options.WebSocket,
       onSubscription: (event, json) => this.#subscriptions.take(event, json),
-onNoToken: (error) => this.#subscriptions.failLoading(error),
+      onNoToken: (error) => this.#subscriptions.failLoading(error),
       onFailed: (error) => this.#subscriptions.setFailure(error),
       onStopped: (error) => this.#subscriptions.setStopped(error),
       onLost: (error) => this.#subscriptions.lose(error),
@@ -101,7 +113,8 @@ onNoToken: (error) => this.#subscriptions.failLoading(error),
     });
     this.onConnect(() => this.#subscriptions.setFailure(undefined));
     this.#subscriptions = new Subscriptions({
-      values: this.#values, namespace: this.namespace,
+      values: this.#values,
+      namespace: this.namespace,
       withHost: (use) => this.#connection.withHost(use),
       host: () => this.#connection.host,
       onEnded: () => this.#connection.release(),
@@ -157,31 +170,41 @@ onNoToken: (error) => this.#subscriptions.failLoading(error),
       rows: <T = Row>(statement = results.length - 1): T[] => {
         const { schema = [], rows = [] } = results[statement] ?? {};
         const reader = new RowReader(schema, this.#values);
-        const exact = rows.some(reader.isRounded) ? parseExactly<Envelope>(envelope.text).results[statement]?.rows : undefined;
-return (exact ?? rows).map((cells) => reader.object<T>(cells));
+        const exact = rows.some(reader.isRounded)
+          ? parseExactly<Envelope>(envelope.text).results[statement]?.rows
+          : undefined;
+        return (exact ?? rows).map((cells) => reader.object<T>(cells));
       },
     };
   }
 
   /**
- * Runs statements as one: all of their writes happen, or none. The answer has one result for each.
- *
- * @example
- * ```ts
- * await client.transaction([
- *   ["INSERT INTO chat.messages (room, body) VALUES ($1, $2)", ["lobby", "Hello"]],
- *   ["UPDATE chat.rooms SET unread = unread + 1 WHERE name = $1", ["lobby"]],
- * ]);
- * ```
- */
-async transaction(statements: readonly TransactionStatement[], options?: QueryOptions): Promise<QueryAnswer> {
-await loadCore(this.#platform.loadModule);
-const { sql, params } = inTransaction(statements);
-const { results, took, rows } = await this.query(sql, params, options);
-return { results: results.slice(1, -1), took, rows: <T = Row>(statement = statements.length - 1) => rows<T>(statement + 1) };
-}
+   * Runs statements as one: all of their writes happen, or none. The answer has one result for each.
+   *
+   * @example
+   * ```ts
+   * await client.transaction([
+   *   ["INSERT INTO chat.messages (room, body) VALUES ($1, $2)", ["lobby", "Hello"]],
+   *   ["UPDATE chat.rooms SET unread = unread + 1 WHERE name = $1", ["lobby"]],
+   * ]);
+   * ```
+   */
+  async transaction(
+    statements: readonly TransactionStatement[],
+    options?: QueryOptions,
+  ): Promise<QueryAnswer> {
+    await loadCore(this.#platform.loadModule);
+    const { sql, params } = inTransaction(statements);
+    const { results, took, rows } = await this.query(sql, params, options);
+    return {
+      results: results.slice(1, -1),
+      took,
+      rows: <T = Row>(statement = statements.length - 1) =>
+        rows<T>(statement + 1),
+    };
+  }
 
-/** The first row of a query, if there is one. */
+  /** The first row of a query, if there is one. */
   async queryOne<T = Row>(
     sql: string,
     params?: readonly unknown[],
@@ -242,16 +265,29 @@ return { results: results.slice(1, -1), took, rows: <T = Row>(statement = statem
   }
 
   /** Tells which rows of a query come, change and go, without keeping them. Returns a function that ends it. */
-async follow<T = Row>(sql: string, listener: (changes: RowChanges<T>) => void, options: SubscribeOptions & EndOptions = {}): Promise<() => void> {
-return this.subscribeWithSql(sql, asChanges(listener, options.onError ?? uncaught), options);
-}
+  async follow<T = Row>(
+    sql: string,
+    listener: (changes: RowChanges<T>) => void,
+    options: SubscribeOptions & EndOptions = {},
+  ): Promise<() => void> {
+    return this.subscribeWithSql(
+      sql,
+      asChanges(listener, options.onError ?? uncaught),
+      options,
+    );
+  }
 
-/** Keeps a row in a STREAM table with `ON_DISCONNECT='DELETE'` while the client is connected. */
-presence(table: string, row: object, options: EndOptions = {}): Presence {
-return new Presence(qualified(named(table), this.namespace), row, { connection: this.#connection, subscriptions: this.#subscriptions }, options.onError ?? uncaught);
-}
+  /** Keeps a row in a STREAM table with `ON_DISCONNECT='DELETE'` while the client is connected. */
+  presence(table: string, row: object, options: EndOptions = {}): Presence {
+    return new Presence(
+      qualified(named(table), this.namespace),
+      row,
+      { connection: this.#connection, subscriptions: this.#subscriptions },
+      options.onError ?? uncaught,
+    );
+  }
 
-/** Follows a table. Returns a function that ends it. */
+  /** Follows a table. Returns a function that ends it. */
   async subscribe<T = Row>(
     table: string,
     callback: (event: SubscriptionEvent<T>) => void,

@@ -1,8 +1,5 @@
 import type { TokenReason, TokenSource } from "./auth.js";
 import { type CoreEvent, loadCore, type SocketAnswer } from "./core.js";
-import { toError } from "./http.js";
-import type { Statement } from "./statements.js";
-import { toParams } from "./values.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
 import {
   DELAY_FIRST_MS,
@@ -11,9 +8,12 @@ import {
   Host,
   type SocketConstructor,
 } from "./host.js";
+import { toError } from "./http.js";
 import { type Platform, watchNetwork } from "./platform.js";
 import { Socket } from "./socket.js";
+import type { Statement } from "./statements.js";
 import type { ReconnectOptions } from "./types.js";
+import { toParams } from "./values.js";
 
 /** What a connection needs of its client. */
 export interface ConnectionOptions {
@@ -23,14 +23,17 @@ export interface ConnectionOptions {
   tokens: TokenSource;
   socket: SocketConstructor | undefined;
   /** What the core says of subscriptions. */
-  onSubscription: (event: Extract<CoreEvent, { id: string }>, json: string) => void;
+  onSubscription: (
+    event: Extract<CoreEvent, { id: string }>,
+    json: string,
+  ) => void;
   /** Nothing more will come, until `connect` or a new subscription. */
   onFailed: (error: KalamError) => void;
   /** Nothing comes before the application connects, which it wants to do itself. */
   onStopped: (error: KalamError) => void;
   /** The function given as `auth` has thrown. It is asked again with the next try. */
-onNoToken: (error: KalamError) => void;
-/** The core broke down or could not start: what it was told is lost. */
+  onNoToken: (error: KalamError) => void;
+  /** The core broke down or could not start: what it was told is lost. */
   onLost: (error: KalamError) => void;
   /** Whether there is anything that the core should keep. */
   isNeeded: () => boolean;
@@ -65,12 +68,15 @@ export class Connection {
   #waiters: Waiter[] = [];
   /** The application closed it, and has not opened it since. */
   #isAway = false;
-/** The application opened it, so it stays without subscriptions too. */
-#isKept = false;
-#idle: ReturnType<typeof setTimeout> | undefined;
-/** Who waits for the answer to a statement, by its number. */
-readonly #askers = new Map<number, (answer: Extract<CoreEvent, { type: "answer" }>) => void>();
-#asked = 0;
+  /** The application opened it, so it stays without subscriptions too. */
+  #isKept = false;
+  #idle: ReturnType<typeof setTimeout> | undefined;
+  /** Who waits for the answer to a statement, by its number. */
+  readonly #askers = new Map<
+    number,
+    (answer: Extract<CoreEvent, { type: "answer" }>) => void
+  >();
+  #asked = 0;
   isConnected = false;
   isAutoReconnect = true;
   /** Tries since the connection was last open. */
@@ -88,8 +94,8 @@ readonly #askers = new Map<number, (answer: Extract<CoreEvent, { type: "answer" 
   async connect(signal: AbortSignal | undefined): Promise<void> {
     signal?.throwIfAborted();
     this.#isAway = false;
-this.#isKept = true;
-if (this.#host?.isReady) return;
+    this.#isKept = true;
+    if (this.#host?.isReady) return;
     const opened = new Promise<void>((resolve, reject) => {
       const attemptsMax = this.attempts + this.#options.urls.length;
       this.#waiters.push({ resolve, reject, attemptsMax });
@@ -107,33 +113,34 @@ if (this.#host?.isReady) return;
   /** Frees the core if nothing needs it. It and its host hold each other, so that no garbage collector would. */
   release(): void {
     clearTimeout(this.#idle);
-if (!this.#host || this.#options.isNeeded()) return;
-if (this.#isAway) this.#free();
-else if (this.#options.platform.endsWhenIdle && !this.#isKept)
-this.#idle = setTimeout(() => {
-if (this.#isKept) return;
-// Nothing is lost, so no listener hears of it.
-this.isConnected = false;
-this.#stop(disconnected());
-this.#free();
-}, IDLE_MS);
-}
+    if (!this.#host || this.#options.isNeeded()) return;
+    if (this.#isAway) this.#free();
+    else if (this.#options.platform.endsWhenIdle && !this.#isKept)
+      this.#idle = setTimeout(() => {
+        if (this.#isKept) return;
+        // Nothing is lost, so no listener hears of it.
+        this.isConnected = false;
+        this.#stop(disconnected());
+        this.#free();
+      }, IDLE_MS);
+  }
 
-/** Runs statements over the socket. No answer means that the connection was lost. */
-query({ sql, params }: Statement): Promise<SocketAnswer | undefined> {
-return new Promise((resolve, reject) => {
-this.#asked += 1;
-this.#askers.set(this.#asked, ({ envelope, refusal }) => {
-if (refusal) reject(new KalamError({ code: "INVALID_INPUT", message: refusal }));
-else if (envelope?.error) reject(toError(envelope.error));
-else resolve(envelope);
-});
-this.#host?.run((link) => link.query(this.#asked, sql, toParams(params)));
-});
-}
+  /** Runs statements over the socket. No answer means that the connection was lost. */
+  query({ sql, params }: Statement): Promise<SocketAnswer | undefined> {
+    return new Promise((resolve, reject) => {
+      this.#asked += 1;
+      this.#askers.set(this.#asked, ({ envelope, refusal }) => {
+        if (refusal)
+          reject(new KalamError({ code: "INVALID_INPUT", message: refusal }));
+        else if (envelope?.error) reject(toError(envelope.error));
+        else resolve(envelope);
+      });
+      this.#host?.run((link) => link.query(this.#asked, sql, toParams(params)));
+    });
+  }
 
-#free(): void {
-this.#host?.free();
+  #free(): void {
+    this.#host?.free();
     this.#host = undefined;
     this.#starting = undefined;
   }
@@ -276,10 +283,10 @@ this.#host?.free();
         this.#fail(this.#noToken ?? new KalamError(event));
         return;
       case "answer":
-this.#askers.get(event.number)?.(event);
-this.#askers.delete(event.number);
-return;
-case "refused":
+        this.#askers.get(event.number)?.(event);
+        this.#askers.delete(event.number);
+        return;
+      case "refused":
         this.report(new KalamError(event));
         return;
       default:
@@ -310,10 +317,10 @@ case "refused":
     const wasTried = this.attempts >= this.#options.urls.length;
     if (this.isAutoReconnect || !(wasConnected || wasTried)) {
       this.#reject(error, this.attempts);
-if (error.code === "MISSING_AUTHORIZATION") {
-this.#options.onNoToken(error);
-this.report(error);
-}
+      if (error.code === "MISSING_AUTHORIZATION") {
+        this.#options.onNoToken(error);
+        this.report(error);
+      }
       return undefined;
     }
     this.#stop(error);
@@ -357,5 +364,8 @@ function toKalamError(cause: unknown): KalamError {
 }
 
 function disconnected(): KalamError {
-return new KalamError({ code: "DISCONNECTED", message: "the client was disconnected" });
+  return new KalamError({
+    code: "DISCONNECTED",
+    message: "the client was disconnected",
+  });
 }

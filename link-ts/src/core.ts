@@ -3,7 +3,10 @@ import {
   enclosable,
   initSync,
   Link,
-  refreshAt, renumbered, websocketUrl, withNamespace,
+  refreshAt,
+  renumbered,
+  websocketUrl,
+  withNamespace,
 } from "../wasm/kalam_link_wasm.js";
 import { KalamError } from "./errors.js";
 import type { Envelope } from "./http.js";
@@ -45,8 +48,13 @@ export type CoreEvent =
   | { type: "failed"; code: string; message: string }
   | { type: "refused"; code: string; message: string }
   /** To a statement over the socket; empty if the connection was lost. */
-| { type: "answer"; number: number; envelope?: SocketAnswer; refusal?: string }
-| SubscriptionCoreEvent;
+  | {
+      type: "answer";
+      number: number;
+      envelope?: SocketAnswer;
+      refusal?: string;
+    }
+  | SubscriptionCoreEvent;
 
 export type SocketAnswer = Omit<Envelope, "text">;
 

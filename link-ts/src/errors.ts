@@ -58,7 +58,9 @@ export class KalamError extends Error {
     super(init.message, { cause: init.cause });
     this.name = "KalamError";
     this.code = init.code;
-    this.retryable = init.retryable ?? (RETRYABLE.has(init.code) && init.details !== "REQUEST_ID_REUSED");
+    this.retryable =
+      init.retryable ??
+      (RETRYABLE.has(init.code) && init.details !== "REQUEST_ID_REUSED");
     this.hint = init.hint ?? undefined;
     this.details = init.details ?? undefined;
     this.status = init.status;
@@ -93,5 +95,5 @@ export function guarded(listener: () => void): void {
 
 /** What becomes of an error for which the application has given no listener. */
 export function uncaught(error: KalamError): void {
-throw error;
+  throw error;
 }

@@ -6,8 +6,8 @@ export interface Envelope {
   status: "success" | "error";
   results: StatementResult[];
   took: number;
-/** What it was parsed from. */
-text: string;
+  /** What it was parsed from. */
+  text: string;
   error?: {
     code: string;
     message: string;

@@ -8,9 +8,11 @@ export type {
   LiveQuery,
   RowsListener,
 } from "./live.js";
+export type { Presence } from "./presence.js";
 export type {
   BatchControl,
   DataType,
+  EndOptions,
   Field,
   LiveOptions,
   LiveStatus,
@@ -18,10 +20,11 @@ export type {
   QueryOptions,
   ReconnectOptions,
   Row,
+  RowChanges,
   SocketLike,
   StatementResult,
   SubscribeOptions,
   SubscriptionEvent,
-  SubscriptionInfo, TransactionStatement, RowChanges, EndOptions,
+  SubscriptionInfo,
+  TransactionStatement,
 } from "./types.js";
-export type { Presence } from "./presence.js";

@@ -196,7 +196,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
 
   /** @internal What the core says about it. */
   take(parsed: SubscriptionCoreEvent, json: string): void {
-const event = exactEvent(parsed, json, this.#reader);
+    const event = exactEvent(parsed, json, this.#reader);
     switch (event.type) {
       case "subscription_ack":
         this.#reader = new RowReader(

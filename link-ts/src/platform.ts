@@ -4,8 +4,8 @@ import type { SocketConstructor } from "./host.js";
 /** What differs between the places where the client runs. */
 export interface Platform {
   loadModule: LoadModule;
-/** An open socket keeps the program from ending. */
-endsWhenIdle?: true;
+  /** An open socket keeps the program from ending. */
+  endsWhenIdle?: true;
   /** The standard's, or one like it; at once where it is there. */
   loadSocket: () => SocketConstructor | Promise<SocketConstructor>;
 }

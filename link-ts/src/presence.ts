@@ -20,90 +20,110 @@ const RETRY_MS = 1_000;
  * ```
  */
 export class Presence {
-readonly #table: string;
-readonly #connection: Connection;
-readonly #onError: (error: KalamError) => void;
-readonly #subscription = new AbortController();
-/** None once it is closed. */
-#row: object | undefined;
-/** Of the row that was written last. */
-#seq: unknown;
-/** None without a connection. */
-#renewalMs: number | undefined;
-#timer: ReturnType<typeof setTimeout> | undefined;
-/** One write is under way at a time; of those that come meanwhile the last counts. */
-#isWriting = false;
-#isDue = false;
+  readonly #table: string;
+  readonly #connection: Connection;
+  readonly #onError: (error: KalamError) => void;
+  readonly #subscription = new AbortController();
+  /** None once it is closed. */
+  #row: object | undefined;
+  /** Of the row that was written last. */
+  #seq: unknown;
+  /** None without a connection. */
+  #renewalMs: number | undefined;
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  /** One write is under way at a time; of those that come meanwhile the last counts. */
+  #isWriting = false;
+  #isDue = false;
 
-/** @internal */
-constructor(table: string, row: object, client: { connection: Connection; subscriptions: Subscriptions }, onError: (error: KalamError) => void) {
-this.#table = table;
-this.#row = row;
-this.#connection = client.connection;
-this.#onError = onError;
-// It has no rows. It keeps the socket open, and tells the table's TTL on each connection.
-void client.subscriptions.events<Row>(`SELECT * FROM ${table} WHERE false`, (event) => this.#take(event), { lastRows: 0, signal: this.#subscription.signal }, () => this.close());
-}
+  /** @internal */
+  constructor(
+    table: string,
+    row: object,
+    client: { connection: Connection; subscriptions: Subscriptions },
+    onError: (error: KalamError) => void,
+  ) {
+    this.#table = table;
+    this.#row = row;
+    this.#connection = client.connection;
+    this.#onError = onError;
+    // It has no rows. It keeps the socket open, and tells the table's TTL on each connection.
+    void client.subscriptions.events<Row>(
+      `SELECT * FROM ${table} WHERE false`,
+      (event) => this.#take(event),
+      { lastRows: 0, signal: this.#subscription.signal },
+      () => this.close(),
+    );
+  }
 
-/** Puts another row in its place. */
-set(row: object): void {
-if (!this.#row) return;
-this.#row = row;
-void this.#write();
-}
+  /** Puts another row in its place. */
+  set(row: object): void {
+    if (!this.#row) return;
+    this.#row = row;
+    void this.#write();
+  }
 
-/** Deletes the row. */
-close(): void {
-if (!this.#row) return;
-this.#row = undefined;
-void this.#write();
-}
+  /** Deletes the row. */
+  close(): void {
+    if (!this.#row) return;
+    this.#row = undefined;
+    void this.#write();
+  }
 
-#take(event: SubscriptionEvent): void {
-if (event.type === "error") this.#fail(event.error);
-else if (event.type === "offline") {
-this.#renewalMs = undefined;
-clearTimeout(this.#timer);
-} else if (event.type === "subscription_ack" && event.ttl_ms) {
-this.#renewalMs = Math.min(event.ttl_ms / 2, RENEWAL_MAX_MS);
-void this.#write();
-} else if (event.type === "subscription_ack")
-this.#fail(new KalamError({ code: "INVALID_INPUT", message: `${this.#table} is no STREAM table` }));
-}
+  #take(event: SubscriptionEvent): void {
+    if (event.type === "error") this.#fail(event.error);
+    else if (event.type === "offline") {
+      this.#renewalMs = undefined;
+      clearTimeout(this.#timer);
+    } else if (event.type === "subscription_ack" && event.ttl_ms) {
+      this.#renewalMs = Math.min(event.ttl_ms / 2, RENEWAL_MAX_MS);
+      void this.#write();
+    } else if (event.type === "subscription_ack")
+      this.#fail(
+        new KalamError({
+          code: "INVALID_INPUT",
+          message: `${this.#table} is no STREAM table`,
+        }),
+      );
+  }
 
-#fail(error: KalamError): void {
-this.close();
-guarded(() => this.#onError(error));
-}
+  #fail(error: KalamError): void {
+    this.close();
+    guarded(() => this.#onError(error));
+  }
 
-async #write(): Promise<void> {
-clearTimeout(this.#timer);
-this.#isDue = true;
-if (this.#isWriting) return;
-this.#isWriting = true;
-let retryMs: number | undefined;
-while (this.#isDue && this.#renewalMs) {
-this.#isDue = false;
-retryMs = undefined;
-await this.#replace().catch((error: KalamError) => {
-if (error.retryable) retryMs = RETRY_MS;
-else if (this.#row) this.#fail(error);
-});
-}
-this.#isWriting = false;
-if (this.#renewalMs && (this.#row || retryMs)) this.#timer = setTimeout(() => this.#write(), retryMs ?? this.#renewalMs);
-else if (!this.#row) this.#subscription.abort();
-}
+  async #write(): Promise<void> {
+    clearTimeout(this.#timer);
+    this.#isDue = true;
+    if (this.#isWriting) return;
+    this.#isWriting = true;
+    let retryMs: number | undefined;
+    while (this.#isDue && this.#renewalMs) {
+      this.#isDue = false;
+      retryMs = undefined;
+      await this.#replace().catch((error: KalamError) => {
+        if (error.retryable) retryMs = RETRY_MS;
+        else if (this.#row) this.#fail(error);
+      });
+    }
+    this.#isWriting = false;
+    if (this.#renewalMs && (this.#row || retryMs))
+      this.#timer = setTimeout(() => this.#write(), retryMs ?? this.#renewalMs);
+    else if (!this.#row) this.#subscription.abort();
+  }
 
-async #replace(): Promise<void> {
-const statements: TransactionStatement[] = [];
-if (this.#seq) statements.push([`DELETE FROM ${this.#table} WHERE _seq = $1`, [this.#seq]]);
-if (this.#row) {
-const { sql, params } = insertInto(this.#table, [this.#row as Row]);
-statements.push([`${sql}, _seq`, params]);
-}
-const answer = await this.#connection.query(inTransaction(statements));
-// The last cell of the statement before COMMIT.
-if (answer) this.#seq = answer.results.at(-2)?.rows?.[0]?.at(-1);
-}
+  async #replace(): Promise<void> {
+    const statements: TransactionStatement[] = [];
+    if (this.#seq)
+      statements.push([
+        `DELETE FROM ${this.#table} WHERE _seq = $1`,
+        [this.#seq],
+      ]);
+    if (this.#row) {
+      const { sql, params } = insertInto(this.#table, [this.#row as Row]);
+      statements.push([`${sql}, _seq`, params]);
+    }
+    const answer = await this.#connection.query(inTransaction(statements));
+    // The last cell of the statement before COMMIT.
+    if (answer) this.#seq = answer.results.at(-2)?.rows?.[0]?.at(-1);
+  }
 }

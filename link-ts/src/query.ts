@@ -12,8 +12,6 @@ const TOKEN_CODES = new Set([
   "INVALID_CREDENTIALS",
 ]);
 
-
-
 /** Runs statements over HTTP. A token that was refused is renewed once. */
 export async function runQuery(
   http: Http,

@@ -16,7 +16,11 @@ import {
   useState,
   useSyncExternalStore,
 } from "react";
-import { LiveList, type LiveListOptions, type LiveListState } from "./live-list.js";
+import {
+  LiveList,
+  type LiveListOptions,
+  type LiveListState,
+} from "./live-list.js";
 import { toParams } from "./values.js";
 
 export type { LiveListOptions, LiveListState };
@@ -81,10 +85,10 @@ export interface LiveQueryState<T> {
  * ```
  */
 export interface LiveQueryOptions<T> {
-/** On a server, during hydration, and until the first load is complete. */
-initialRows?: readonly T[];
-/** Whether the rows of the query before stay while a changed one loads (yes). Those of another client never do. */
-keepPrevious?: boolean;
+  /** On a server, during hydration, and until the first load is complete. */
+  initialRows?: readonly T[];
+  /** Whether the rows of the query before stay while a changed one loads (yes). Those of another client never do. */
+  keepPrevious?: boolean;
 }
 
 const LOADING: LiveQueryState<never> = {
@@ -103,21 +107,32 @@ const LOADING: LiveQueryState<never> = {
  */
 export function useLiveQuery<T = Row>(
   sql: string,
-  params: readonly unknown[] = [], { initialRows, keepPrevious = true }: LiveQueryOptions<T> = {}): LiveQueryState<T> {
+  params: readonly unknown[] = [],
+  { initialRows, keepPrevious = true }: LiveQueryOptions<T> = {},
+): LiveQueryState<T> {
   const client = useKalam();
   const stable = useStable(params);
   const store = useMemo(
     () => new LiveStore<T>(() => client.live<T>(sql, stable)),
     [client, sql, stable],
   );
-  const state = useSyncExternalStore(store.subscribe, store.state, store.loading);
-const shown = useRef<{ client: KalamClient; rows: readonly T[] }>(undefined);
-useEffect(() => {
-if (state.status !== "loading") shown.current = { client, rows: state.rows };
-}, [client, state]);
-const previous = keepPrevious && shown.current?.client === client ? shown.current.rows : undefined;
-const rows = state.status === "loading" ? (previous ?? initialRows) : undefined;
-return useMemo(() => (rows ? { ...state, rows } : state), [state, rows]);
+  const state = useSyncExternalStore(
+    store.subscribe,
+    store.state,
+    store.loading,
+  );
+  const shown = useRef<{ client: KalamClient; rows: readonly T[] }>(undefined);
+  useEffect(() => {
+    if (state.status !== "loading")
+      shown.current = { client, rows: state.rows };
+  }, [client, state]);
+  const previous =
+    keepPrevious && shown.current?.client === client
+      ? shown.current.rows
+      : undefined;
+  const rows =
+    state.status === "loading" ? (previous ?? initialRows) : undefined;
+  return useMemo(() => (rows ? { ...state, rows } : state), [state, rows]);
 }
 
 /**
@@ -130,12 +145,14 @@ return useMemo(() => (rows ? { ...state, rows } : state), [state, rows]);
  * });
  * ```
  */
-export function useLiveList<T = Row>(options: LiveListOptions<T>): LiveListState<T> {
-const client = useKalam();
-const text = JSON.stringify({ ...options, params: toParams(options.params) });
-// biome-ignore lint/correctness/useExhaustiveDependencies: the text says what the options are.
-const list = useMemo(() => new LiveList(client, options), [client, text]);
-return useSyncExternalStore(list.subscribe, list.state, list.state);
+export function useLiveList<T = Row>(
+  options: LiveListOptions<T>,
+): LiveListState<T> {
+  const client = useKalam();
+  const text = JSON.stringify({ ...options, params: toParams(options.params) });
+  // biome-ignore lint/correctness/useExhaustiveDependencies: the text says what the options are.
+  const list = useMemo(() => new LiveList(client, options), [client, text]);
+  return useSyncExternalStore(list.subscribe, list.state, list.state);
 }
 
 /** A live query that lives while somebody looks at it. */

@@ -3,5 +3,7 @@
  * Pages without TLS have no `randomUUID`.
  */
 export function newRequestId(): string {
-return btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(15))));
+  return btoa(
+    String.fromCharCode(...crypto.getRandomValues(new Uint8Array(15))),
+  );
 }

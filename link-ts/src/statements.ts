@@ -15,10 +15,14 @@ const TABLE =
 export function insertInto(table: string, rows: Row[]): Statement {
   const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))];
   if (columns.length === 0) throw invalid("there is nothing to insert");
-  
+
   const params: unknown[] = [];
   const tuples = rows.map((row) => {
-    const places = columns.map((name) => Object.hasOwn(row, name) && row[name] !== undefined ? `$${params.push(row[name])}` : "DEFAULT");
+    const places = columns.map((name) =>
+      Object.hasOwn(row, name) && row[name] !== undefined
+        ? `$${params.push(row[name])}`
+        : "DEFAULT",
+    );
     return `(${places.join(", ")})`;
   });
   const names = columns.map(quoted).join(", ");
@@ -31,9 +35,9 @@ export function insertInto(table: string, rows: Row[]): Statement {
 /** A column that is `undefined` stays as it is. */
 export function updateSet(table: string, where: Row, set: Row): Statement {
   const params: unknown[] = [];
-  const pairs = Object.entries(set).filter(([, value]) => value !== undefined).map(
-    ([name, value]) => `${quoted(name)} = $${params.push(value)}`,
-  );
+  const pairs = Object.entries(set)
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => `${quoted(name)} = $${params.push(value)}`);
   if (pairs.length === 0) throw invalid("there is nothing to set");
   const filter = conditions(where, params);
   return {

@@ -2,6 +2,7 @@ import { type SubscriptionCoreEvent, withNamespace } from "./core.js";
 import { guarded, KalamError } from "./errors.js";
 import type { Host } from "./host.js";
 import { LiveQuery } from "./live.js";
+import { qualified } from "./statements.js";
 import type {
   LiveOptions,
   Row,
@@ -9,13 +10,17 @@ import type {
   SubscriptionEvent,
   SubscriptionInfo,
 } from "./types.js";
-import { qualified } from "./statements.js";
-import { exactEvent, RowReader, toParams, type ValueOptions } from "./values.js";
+import {
+  exactEvent,
+  RowReader,
+  toParams,
+  type ValueOptions,
+} from "./values.js";
 
 /** What subscriptions need of their client. */
 export interface SubscriptionsOwner {
   values: ValueOptions;
-namespace: string | undefined;
+  namespace: string | undefined;
   /** Calls now, or as soon as there is a host. */
   withHost(use: (host: Host) => void): void;
   host(): Host | undefined;
@@ -31,8 +36,8 @@ interface Entry {
   /** Why nothing comes before the application connects. */
   setStopped(error: KalamError): void;
   /** Whether somebody waits for its first rows. */
-isLoading(): boolean;
-/** Tells whoever reads it that nothing more will come. */
+  isLoading(): boolean;
+  /** Tells whoever reads it that nothing more will come. */
   close(): void;
   /** Stops listening to its signal. */
   release(): void;
@@ -52,7 +57,9 @@ export class Subscriptions {
   async events<T>(
     sql: string,
     callback: (event: SubscriptionEvent<T>) => void,
-    options: SubscribeOptions, close: () => void = () => {}): Promise<string> {
+    options: SubscribeOptions,
+    close: () => void = () => {},
+  ): Promise<string> {
     options.signal?.throwIfAborted();
     const params = toParams(options.params);
     const reader = new EventReader<T>(this.#owner.values);
@@ -70,11 +77,13 @@ export class Subscriptions {
       // It is not over, and its callback has no other word for that than `offline`.
       setStopped: () => {},
       isLoading: () => false,
-close,
+      close,
     });
     this.#begin(entry, (host) =>
       host.run((link) =>
-        link.subscribe(entry.id, this.#qualified(sql),
+        link.subscribe(
+          entry.id,
+          this.#qualified(sql),
           params,
           options.batchSize ?? options.batch_size,
           options.lastRows ?? options.last_rows,
@@ -97,7 +106,7 @@ close,
       setFailure: (error) => query.setFailure(error),
       setStopped: (error) => query.setFailure(error),
       isLoading: () => query.status === "loading",
-close: () => query.close(),
+      close: () => query.close(),
     });
     const query = new LiveQuery<T>(entry.id, sql, {
       values: this.#owner.values,
@@ -108,16 +117,18 @@ close: () => query.close(),
       return query;
     }
     this.#begin(entry, (host) =>
-      host.run((link) => link.live(entry.id, this.#qualified(sql), cells, options.batchSize)),
+      host.run((link) =>
+        link.live(entry.id, this.#qualified(sql), cells, options.batchSize),
+      ),
     );
     return query;
   }
 
   #qualified(sql: string): string {
-return withNamespace(sql, qualified("", this.#owner.namespace));
-}
+    return withNamespace(sql, qualified("", this.#owner.namespace));
+  }
 
-end(id: string): void {
+  end(id: string): void {
     const entry = this.#forget(id);
     if (!entry) return;
     this.#owner.host()?.run((link) => link.unsubscribe(id));
@@ -180,11 +191,12 @@ end(id: string): void {
   }
 
   /** Tells those who wait for first rows why none come. Rows that are there stay, as in any time without a network. */
-failLoading(error: KalamError): void {
-for (const entry of [...this.#entries.values()]) if (entry.isLoading()) entry.setStopped(error);
-}
+  failLoading(error: KalamError): void {
+    for (const entry of [...this.#entries.values()])
+      if (entry.isLoading()) entry.setStopped(error);
+  }
 
-/** The core is gone, and with it all of them. */
+  /** The core is gone, and with it all of them. */
   lose(error: KalamError): void {
     for (const id of [...this.#entries.keys()])
       this.#forget(id)?.setFailure(error);
@@ -233,8 +245,11 @@ class EventReader<T> {
     this.#rows = new RowReader([], values);
   }
 
-  read(parsed: SubscriptionCoreEvent, json: string): SubscriptionEvent<T> | undefined {
-const event = exactEvent(parsed, json, this.#rows);
+  read(
+    parsed: SubscriptionCoreEvent,
+    json: string,
+  ): SubscriptionEvent<T> | undefined {
+    const event = exactEvent(parsed, json, this.#rows);
     const { id: subscription_id } = event;
     switch (event.type) {
       case "subscription_ack": {

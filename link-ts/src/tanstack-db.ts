@@ -8,6 +8,7 @@ import type {
   UpdateMutationFnParams,
 } from "@tanstack/db";
 import { type KalamClient, KalamError, type Row } from "kalam-link";
+import { writePatiently } from "./retry.js";
 import {
   conditions,
   insertInto,
@@ -15,7 +16,6 @@ import {
   qualified,
   updateSet,
 } from "./statements.js";
-import { writePatiently } from "./retry.js";
 import { Synced } from "./synced.js";
 import { Turns } from "./turns.js";
 
@@ -161,7 +161,14 @@ class Writer<T extends object> {
     const send = async () => {
       for (const { original, changes } of mutations) {
         // A draft's property that was removed is `undefined` here, and shows as empty.
-const set = given(Object.fromEntries(Object.entries(changes).map(([name, value]) => [name, value ?? null])));
+        const set = given(
+          Object.fromEntries(
+            Object.entries(changes).map(([name, value]) => [
+              name,
+              value ?? null,
+            ]),
+          ),
+        );
         const { sql, params } = updateSet(
           this.#table,
           this.#keyValues(original as Row),

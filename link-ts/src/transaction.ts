@@ -4,18 +4,27 @@ import type { Statement } from "./statements.js";
 import type { TransactionStatement } from "./types.js";
 
 /** One request of statements that each count their parameters from `$1`. The core must be loaded. */
-export function inTransaction(statements: readonly TransactionStatement[]): Statement {
-const params: unknown[] = [];
-const texts = statements.map((statement, index) => {
-const [sql, own = []] = typeof statement === "string" ? [statement] : statement;
-const whole = enclosable(sql);
-if (whole === undefined || /^(begin|start|commit|rollback)\b/i.test(whole))
-throw new KalamError({ code: "INVALID_INPUT", message: `statement ${index + 1} is not one whole statement about rows` });
-const text = renumbered(whole, params.length, own.length);
-if (text === undefined)
-throw new KalamError({ code: "INVALID_PARAMETER", message: `statement ${index + 1} names other parameters than the ${own.length} it is given` });
-for (const param of own) params.push(param);
-return text;
-});
-return { sql: ["BEGIN", ...texts, "COMMIT"].join("; "), params };
+export function inTransaction(
+  statements: readonly TransactionStatement[],
+): Statement {
+  const params: unknown[] = [];
+  const texts = statements.map((statement, index) => {
+    const [sql, own = []] =
+      typeof statement === "string" ? [statement] : statement;
+    const whole = enclosable(sql);
+    if (whole === undefined || /^(begin|start|commit|rollback)\b/i.test(whole))
+      throw new KalamError({
+        code: "INVALID_INPUT",
+        message: `statement ${index + 1} is not one whole statement about rows`,
+      });
+    const text = renumbered(whole, params.length, own.length);
+    if (text === undefined)
+      throw new KalamError({
+        code: "INVALID_PARAMETER",
+        message: `statement ${index + 1} names other parameters than the ${own.length} it is given`,
+      });
+    for (const param of own) params.push(param);
+    return text;
+  });
+  return { sql: ["BEGIN", ...texts, "COMMIT"].join("; "), params };
 }

@@ -305,7 +305,9 @@ export interface SocketLike {
  * await client.transaction([remove]);
  * ```
  */
-export type TransactionStatement = string | readonly [sql: string, params?: readonly unknown[]];
+export type TransactionStatement =
+  | string
+  | readonly [sql: string, params?: readonly unknown[]];
 
 /**
  * What `follow` tells: first rows, changes, and what was missed without a connection, all alike.
@@ -321,12 +323,12 @@ export type TransactionStatement = string | readonly [sql: string, params?: read
  * ```
  */
 export interface RowChanges<T = Row> {
-/** The rows begin anew with these: forget all before. */
-reset: boolean;
-/** New or changed; each takes the place of one with the same key. */
-rows: T[];
-/** Gone from the result; at least their keys. */
-removed: Partial<T>[];
+  /** The rows begin anew with these: forget all before. */
+  reset: boolean;
+  /** New or changed; each takes the place of one with the same key. */
+  rows: T[];
+  /** Gone from the result; at least their keys. */
+  removed: Partial<T>[];
 }
 
 /**
@@ -339,6 +341,6 @@ removed: Partial<T>[];
  * ```
  */
 export interface EndOptions {
-/** Without it the error is thrown as an uncaught one. */
-onError?: (error: KalamError) => void;
+  /** Without it the error is thrown as an uncaught one. */
+  onError?: (error: KalamError) => void;
 }

@@ -1,12 +1,20 @@
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
-import { isRounded, parseExactly, longText, readDate, shortText, type TimeCell, timeCell } from "./times.js";
+import {
+  isRounded,
+  longText,
+  parseExactly,
+  readDate,
+  shortText,
+  type TimeCell,
+  timeCell,
+} from "./times.js";
 import type { Field, Row } from "./types.js";
 
 /** How cells become values of JavaScript. */
 export interface ValueOptions {
   /** TIMESTAMP and DATETIME as `Date`, as the number of microseconds since 1970, or as ISO 8601 text. */
-timestamps: "date" | "number" | "string";
-bigint?: "bigint" | "string" | undefined;
+  timestamps: "date" | "number" | "string";
+  bigint?: "bigint" | "string" | undefined;
 }
 
 /** What the values of a column depend on. */
@@ -15,14 +23,13 @@ export type Column = Pick<Field, "name" | "data_type">;
 /** Leaves null as it is. */
 type Convert = (cell: unknown) => unknown;
 
-
-
 const toBigInt: Convert = (cell) =>
   typeof cell === "string" || typeof cell === "number" ? BigInt(cell) : cell;
 const toDate: Convert = (cell) =>
   cell === null ? cell : readDate(cell as TimeCell);
 
-const toTimeText: Convert = (cell) => cell === null ? cell : longText(readDate(cell as TimeCell));
+const toTimeText: Convert = (cell) =>
+  cell === null ? cell : longText(readDate(cell as TimeCell));
 // NaN and the infinities, which JSON does not have.
 const toNumber: Convert = (cell) =>
   typeof cell === "string" ? Number(cell) : cell;
@@ -41,7 +48,7 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
     case "Timestamp":
     case "DateTime":
       if (options.timestamps === "string") return toTimeText;
-return options.timestamps === "date" ? toDate : undefined;
+      return options.timestamps === "date" ? toDate : undefined;
     case "Float":
     case "Double":
       return toNumber;
@@ -54,14 +61,14 @@ return options.timestamps === "date" ? toDate : undefined;
 
 /** Of columns with one name the first keeps it; the others are `name_2`, `name_3`, … as in the shell. */
 function distinctNames(columns: readonly Column[]): string[] {
-const written = new Set(columns.map(({ name }) => name));
-const counts = new Map<string, number>();
-return columns.map(({ name }) => {
-let count = (counts.get(name) ?? 0) + 1;
-while (count > 1 && written.has(`${name}_${count}`)) count += 1;
-counts.set(name, count);
-return count > 1 ? `${name}_${count}` : name;
-});
+  const written = new Set(columns.map(({ name }) => name));
+  const counts = new Map<string, number>();
+  return columns.map(({ name }) => {
+    let count = (counts.get(name) ?? 0) + 1;
+    while (count > 1 && written.has(`${name}_${count}`)) count += 1;
+    counts.set(name, count);
+    return count > 1 ? `${name}_${count}` : name;
+  });
 }
 
 /** Turns rows of one schema into objects with values. */
@@ -69,15 +76,23 @@ export class RowReader {
   readonly #columns: [name: string, convert: Convert | undefined][];
 
   /** The columns whose digits all count. */
-readonly #times: { name: string; index: number }[];
+  readonly #times: { name: string; index: number }[];
 
-constructor(columns: readonly Column[], options: ValueOptions) {
-this.#columns = distinctNames(columns).map((name, index) => [name, conversion(columns[index] as Column, options)]);
-this.#times = this.#columns.flatMap(([name, convert], index) => convert === toDate || convert === toTimeText ? { name, index } : []);
-}
+  constructor(columns: readonly Column[], options: ValueOptions) {
+    this.#columns = distinctNames(columns).map((name, index) => [
+      name,
+      conversion(columns[index] as Column, options),
+    ]);
+    this.#times = this.#columns.flatMap(([name, convert], index) =>
+      convert === toDate || convert === toTimeText ? { name, index } : [],
+    );
+  }
 
-/** Whether parsing has rounded a time of the row. */
-readonly isRounded = (row: Row | unknown[] | undefined): boolean => this.#times.some(({ name, index }) => isRounded(Array.isArray(row) ? row[index] : row?.[name]));
+  /** Whether parsing has rounded a time of the row. */
+  readonly isRounded = (row: Row | unknown[] | undefined): boolean =>
+    this.#times.some(({ name, index }) =>
+      isRounded(Array.isArray(row) ? row[index] : row?.[name]),
+    );
 
   /** Converts the cells of an object that was just parsed, in place. */
   convert<T = Row>(row: Row): T {
@@ -96,11 +111,23 @@ readonly isRounded = (row: Row | unknown[] | undefined): boolean => this.#times.
 }
 
 /** The event as it is, or parsed again from its text if that has rounded a time. */
-export function exactEvent(event: SubscriptionCoreEvent, json: string, reader: RowReader | undefined): SubscriptionCoreEvent {
-if (!reader) return event;
-const { rows, old_values, reset, edits } = event as { rows?: Row[]; old_values?: Row[]; reset?: Row[]; edits?: Edit[] };
-const hasRounded = (rows ?? reset)?.some(reader.isRounded) || old_values?.some(reader.isRounded) || edits?.some((edit) => reader.isRounded(edit[2]));
-return hasRounded ? parseExactly(json) : event;
+export function exactEvent(
+  event: SubscriptionCoreEvent,
+  json: string,
+  reader: RowReader | undefined,
+): SubscriptionCoreEvent {
+  if (!reader) return event;
+  const { rows, old_values, reset, edits } = event as {
+    rows?: Row[];
+    old_values?: Row[];
+    reset?: Row[];
+    edits?: Edit[];
+  };
+  const hasRounded =
+    (rows ?? reset)?.some(reader.isRounded) ||
+    old_values?.some(reader.isRounded) ||
+    edits?.some((edit) => reader.isRounded(edit[2]));
+  return hasRounded ? parseExactly(json) : event;
 }
 
 /** A value of JavaScript as it stands in a request. */
@@ -124,11 +151,9 @@ export function toCell(value: unknown): unknown {
   return value;
 }
 
-
-
 /** One of an array, where an object stands as itself: its text would be text in the JSON column too. */
 function toItem(item: unknown): unknown {
-if (item instanceof Date) return shortText(item);
+  if (item instanceof Date) return shortText(item);
   const isObject =
     typeof item === "object" &&
     item !== null &&

@@ -7,7 +7,8 @@ import { globalSocket, type Platform, unpack } from "../platform.js";
 export * from "../index.js";
 
 const platform: Platform = {
-  loadModule: () => unpack(packed), endsWhenIdle: true,
+  loadModule: () => unpack(packed),
+  endsWhenIdle: true,
   loadSocket: () => globalSocket() ?? packageSocket(),
 };
 

@@ -382,23 +382,44 @@ test("the client runs in a worker", async () => {
 });
 
 test("one commit is one call, with the rows of one moment", async () => {
-const page = await chat();
-const told = await page.evaluate(async () => {
-await client.query("CREATE TABLE web.steps (id INT PRIMARY KEY); INSERT INTO web.steps VALUES (3), (4), (5)");
-const top = client.live("SELECT id FROM web.steps ORDER BY id DESC LIMIT 3");
-const all = client.live("SELECT id FROM web.steps");
-await Promise.all([top.ready(), all.ready()]);
-const told = { top: [] as string[], all: [] as number[] };
-top.onRows((rows) => told.top.push(rows.map(({ id }) => id).join()));
-all.onRows((rows) => told.all.push(rows.length));
-const series = "INSERT INTO web.steps SELECT value FROM generate_series";
-// The third overflows the server's queue, the fourth empties the window, and the last row of the fifth is outside of it.
-for (const [sql, first, count] of [[`${series}(6, 6)`, 6, 4], [`${series}(7, 506)`, 506, 504], [`${series}(507, 20506)`, 20506, 20504], ["DELETE FROM web.steps WHERE id > 20000", 20000, 19998], ["INSERT INTO web.steps VALUES (30000), (1)", 30000, 20000]] as const) {
-await client.query(sql);
-while (top.rows[0]?.id !== first || all.rows.length !== count) await new Promise((resolve) => setTimeout(resolve, 10));
-}
-return told;
-});
-expect(told).toEqual({ top: ["5,4,3", "6,5,4", "506,505,504", "20506,20505,20504", "20000,19999,19998", "30000,20000,19999"], all: [3, 4, 504, 20504, 19998, 20000] });
-await page.close();
+  const page = await chat();
+  const told = await page.evaluate(async () => {
+    await client.query(
+      "CREATE TABLE web.steps (id INT PRIMARY KEY); INSERT INTO web.steps VALUES (3), (4), (5)",
+    );
+    const top = client.live(
+      "SELECT id FROM web.steps ORDER BY id DESC LIMIT 3",
+    );
+    const all = client.live("SELECT id FROM web.steps");
+    await Promise.all([top.ready(), all.ready()]);
+    const told = { top: [] as string[], all: [] as number[] };
+    top.onRows((rows) => told.top.push(rows.map(({ id }) => id).join()));
+    all.onRows((rows) => told.all.push(rows.length));
+    const series = "INSERT INTO web.steps SELECT value FROM generate_series";
+    // The third overflows the server's queue, the fourth empties the window, and the last row of the fifth is outside of it.
+    for (const [sql, first, count] of [
+      [`${series}(6, 6)`, 6, 4],
+      [`${series}(7, 506)`, 506, 504],
+      [`${series}(507, 20506)`, 20506, 20504],
+      ["DELETE FROM web.steps WHERE id > 20000", 20000, 19998],
+      ["INSERT INTO web.steps VALUES (30000), (1)", 30000, 20000],
+    ] as const) {
+      await client.query(sql);
+      while (top.rows[0]?.id !== first || all.rows.length !== count)
+        await new Promise((resolve) => setTimeout(resolve, 10));
+    }
+    return told;
+  });
+  expect(told).toEqual({
+    top: [
+      "5,4,3",
+      "6,5,4",
+      "506,505,504",
+      "20506,20505,20504",
+      "20000,19999,19998",
+      "30000,20000,19999",
+    ],
+    all: [3, 4, 504, 20504, 19998, 20000],
+  });
+  await page.close();
 });

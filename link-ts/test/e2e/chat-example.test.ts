@@ -23,12 +23,14 @@ const TOKEN_SECONDS = 6;
 const OFFLINE_SECONDS = process.env.KALAMDB_LONG_TESTS ? 60 : TOKEN_SECONDS + 1;
 
 async function screenshot(page: Page, name: string): Promise<void> {
-const folder = process.env.KALAM_SCREENSHOTS;
-if (folder) await page.screenshot({ path: join(folder, `${name}.png`) });
+  const folder = process.env.KALAM_SCREENSHOTS;
+  if (folder) await page.screenshot({ path: join(folder, `${name}.png`) });
 }
 
 beforeAll(async () => {
-  server = await TestServer.start({ KALAMDB_JWT_ACCESS_SECONDS: String(TOKEN_SECONDS) });
+  server = await TestServer.start({
+    KALAMDB_JWT_ACCESS_SECONDS: String(TOKEN_SECONDS),
+  });
   server.shell("-f", join(example, "setup.sql"));
   const options = ["--outDir", dist, "--emptyOutDir", "--logLevel", "error"];
   execFileSync("npm", ["run", "--silent", "build", "--", ...options], {
@@ -38,24 +40,31 @@ beforeAll(async () => {
   pages = new Pages(dist);
   await pages.start();
   browser = await launch();
-assistant = spawn(process.execPath, [join(example, "assistant.mjs"), server.url], { stdio: "inherit" });
+  assistant = spawn(
+    process.execPath,
+    [join(example, "assistant.mjs"), server.url],
+    { stdio: "inherit" },
+  );
 });
 
 afterAll(async () => {
   assistant?.kill();
-await browser?.close();
+  await browser?.close();
   await pages?.stop();
   await server?.dispose();
   rmSync(dist, { recursive: true, force: true });
 });
 
-async function signIn(user: keyof typeof people, url = server.url): Promise<Page> {
+async function signIn(
+  user: keyof typeof people,
+  url = server.url,
+): Promise<Page> {
   const context = await browser.newContext({
     viewport: { width: 900, height: 640 },
   });
   onTestFinished(() => context.close());
-context.setDefaultTimeout(90_000);
-const page = await context.newPage();
+  context.setDefaultTimeout(90_000);
+  const page = await context.newPage();
   await page.goto(`${pages.url}/?server=${encodeURIComponent(url)}`);
   await page.fill("input[name=user]", user);
   await page.fill("input[name=password]", people[user]);
@@ -143,48 +152,66 @@ test("two people chat, see each other type, and go on through a restart of the s
   expect(await lines(anna)).toEqual([]);
 });
 
-test("who is offline for longer than a token lasts misses nothing, and the assistant answers", { timeout: 240_000 }, async () => {
-const proxy = new FaultyProxy(server.url);
-await proxy.start();
-onTestFinished(() => proxy.stop());
-const [anna, ben] = [await signIn("anna", proxy.url), await signIn("ben")];
-const sees = (names: string) => ben.waitForSelector(`.online:text-is("Here: ${names}")`);
-for (const page of [anna, ben]) await page.click("nav button:has-text('music')");
-await sees("anna, assistant, ben");
-proxy.isRefusing = true;
-proxy.cut();
-await sees("assistant, ben");
-await say(anna, "@assistant jazz");
-await say(ben, "Jazz on the pier tonight");
-await shows(ben, 1);
-await anna.context().setOffline(true);
-await anna.waitForTimeout(OFFLINE_SECONDS * 1_000);
-proxy.isRefusing = false;
-await anna.context().setOffline(false);
-for (const page of [anna, ben]) {
-await shows(page, 3);
-expect(await lines(page)).toEqual(["Jazz on the pier tonight", "@assistant jazz", "First said by ben: “Jazz on the pier tonight”"]);
-}
-await sees("anna, assistant, ben");
-await screenshot(anna, "chat-assistant");
-await anna.close();
-await sees("assistant, ben");
+test("who is offline for longer than a token lasts misses nothing, and the assistant answers", {
+  timeout: 240_000,
+}, async () => {
+  const proxy = new FaultyProxy(server.url);
+  await proxy.start();
+  onTestFinished(() => proxy.stop());
+  const [anna, ben] = [await signIn("anna", proxy.url), await signIn("ben")];
+  const sees = (names: string) =>
+    ben.waitForSelector(`.online:text-is("Here: ${names}")`);
+  for (const page of [anna, ben])
+    await page.click("nav button:has-text('music')");
+  await sees("anna, assistant, ben");
+  proxy.isRefusing = true;
+  proxy.cut();
+  await sees("assistant, ben");
+  await say(anna, "@assistant jazz");
+  await say(ben, "Jazz on the pier tonight");
+  await shows(ben, 1);
+  await anna.context().setOffline(true);
+  await anna.waitForTimeout(OFFLINE_SECONDS * 1_000);
+  proxy.isRefusing = false;
+  await anna.context().setOffline(false);
+  for (const page of [anna, ben]) {
+    await shows(page, 3);
+    expect(await lines(page)).toEqual([
+      "Jazz on the pier tonight",
+      "@assistant jazz",
+      "First said by ben: “Jazz on the pier tonight”",
+    ]);
+  }
+  await sees("anna, assistant, ben");
+  await screenshot(anna, "chat-assistant");
+  await anna.close();
+  await sees("assistant, ben");
 });
 
-test("10,000 older messages come by scrolling, each once, and stay live", { timeout: 240_000 }, async () => {
-const count = 10_000;
-server.shell("-c", `INSERT INTO chat_app.messages (id, room, author, body) SELECT value, 'travel', CASE WHEN value % 3 = 0 THEN 'anna' ELSE 'ben' END, 'Postcard ' || value FROM generate_series(1, ${count})`);
-const page = await signIn("anna");
-await page.click("nav button:has-text('travel')");
-await shows(page, 200);
-await page.waitForFunction(() => {
-document.querySelector(".history")?.scrollBy({ top: -1e7 });
-return !document.querySelector(".hint");
-});
-expect(await lines(page)).toEqual(Array.from({ length: count }, (_, index) => `Postcard ${index + 1}`));
-server.shell("-c", "DELETE FROM chat_app.messages WHERE id IN (2, 5000, 9801)");
-await shows(page, count - 3);
-await screenshot(page, "chat-history");
+test("10,000 older messages come by scrolling, each once, and stay live", {
+  timeout: 240_000,
+}, async () => {
+  const count = 10_000;
+  server.shell(
+    "-c",
+    `INSERT INTO chat_app.messages (id, room, author, body) SELECT value, 'travel', CASE WHEN value % 3 = 0 THEN 'anna' ELSE 'ben' END, 'Postcard ' || value FROM generate_series(1, ${count})`,
+  );
+  const page = await signIn("anna");
+  await page.click("nav button:has-text('travel')");
+  await shows(page, 200);
+  await page.waitForFunction(() => {
+    document.querySelector(".history")?.scrollBy({ top: -1e7 });
+    return !document.querySelector(".hint");
+  });
+  expect(await lines(page)).toEqual(
+    Array.from({ length: count }, (_, index) => `Postcard ${index + 1}`),
+  );
+  server.shell(
+    "-c",
+    "DELETE FROM chat_app.messages WHERE id IN (2, 5000, 9801)",
+  );
+  await shows(page, count - 3);
+  await screenshot(page, "chat-history");
 });
 
 test("a wrong password is told", async () => {

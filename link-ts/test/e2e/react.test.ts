@@ -2,11 +2,11 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { build } from "esbuild";
+import { createClient } from "kalam-link";
 import type { Browser, Page } from "playwright-core";
+import { renderToString } from "react-dom/server";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { KalamClient } from "../../dist/browser.js";
-import { createClient } from "kalam-link";
-import { renderToString } from "react-dom/server";
 import { rendered } from "../react/rendered.js";
 import { launch, open, Pages } from "../support/pages.js";
 import { TestServer, until } from "../support/server.js";
@@ -56,12 +56,15 @@ beforeAll(async () => {
     "/page.js": await bundle(`${begin}
       import { show } from "./page.tsx";
       show(client, place);`),
-    "/rendered.html": html("/rendered.js").replace("</div>", `${renderToString(rendered(createClient({ url: server.url })))}</div>`),
-"/rendered.js": await bundle(`${begin}
+    "/rendered.html": html("/rendered.js").replace(
+      "</div>",
+      `${renderToString(rendered(createClient({ url: server.url })))}</div>`,
+    ),
+    "/rendered.js": await bundle(`${begin}
       import { hydrateRoot } from "react-dom/client";
       import { rendered } from "./rendered.tsx";
       hydrateRoot(place, rendered(client));`),
-"/readme.html": html("/readme.js"),
+    "/readme.html": html("/readme.js"),
     "/readme.js": await bundle(`${begin}
       ${block}
       import { createRoot } from "react-dom/client";
@@ -108,9 +111,9 @@ test("useLiveQuery follows its rows and its parameters, and ends with the compon
   await shows(page, "live", "one,added");
   await page.click("#room");
   await shows(page, "live", "two");
-const shown = await page.evaluate(() => globalThis.shown);
-expect(shown).toContain("attic loading one");
-expect(shown).not.toContain("attic loading undefined");
+  const shown = await page.evaluate(() => globalThis.shown);
+  expect(shown).toContain("attic loading one");
+  expect(shown).not.toContain("attic loading undefined");
   // One for the component that is there, one for the failed query.
   const count = () => page.evaluate(() => client.getSubscriptionCount());
   const before = await count();
@@ -197,10 +200,10 @@ test("the component of the README shows rows and deletes them", async () => {
 });
 
 test("initial rows are rendered on a server, hydrated, and replaced by live ones", async () => {
-const url = `${pages.url}/rendered.html`;
-expect(await (await fetch(url)).text()).toContain("loading rendered");
-const { page, errors } = await open(browser, url);
-await shows(page, "rendered", "live two");
-expect(errors).toEqual([]);
-await page.close();
+  const url = `${pages.url}/rendered.html`;
+  expect(await (await fetch(url)).text()).toContain("loading rendered");
+  const { page, errors } = await open(browser, url);
+  await shows(page, "rendered", "live two");
+  expect(errors).toEqual([]);
+  await page.close();
 });

@@ -9,11 +9,15 @@ import * as collections from "../../dist/tanstack-db.js";
 import { TestServer } from "../support/server.js";
 
 function blocksOf(name: string): string[] {
-const text = readFileSync(join(import.meta.dirname, name), "utf8");
-return [...text.matchAll(/^```ts( first)?\n(.*?)^```$/gms)].map(([, , code]) => code ?? "");
+  const text = readFileSync(join(import.meta.dirname, name), "utf8");
+  return [...text.matchAll(/^```ts( first)?\n(.*?)^```$/gms)].map(
+    ([, , code]) => code ?? "",
+  );
 }
 
-const blocks = ["../../README.md", "../../../docs/sdk/javascript.md"].flatMap(blocksOf);
+const blocks = ["../../README.md", "../../../docs/sdk/javascript.md"].flatMap(
+  blocksOf,
+);
 
 const modules: Record<string, unknown> = {
   "kalam-link": link,
@@ -78,10 +82,11 @@ test("every other block runs", async () => {
 });
 
 test("the programs of the first release's README run unchanged", async () => {
-await run('await client.query("DROP NAMESPACE IF EXISTS chat CASCADE")');
-const said: unknown[][] = [];
-for (const block of blocksOf("../released/readme.txt")) said.push(...(await run(block)));
-expect(said[0]).toEqual([["Mountains or the sea?"]]);
-expect(said).toContainEqual(["live", 1]);
-expect(said.at(-1)).toEqual([["The sea!", "Mountains or the sea?"]]);
+  await run('await client.query("DROP NAMESPACE IF EXISTS chat CASCADE")');
+  const said: unknown[][] = [];
+  for (const block of blocksOf("../released/readme.txt"))
+    said.push(...(await run(block)));
+  expect(said[0]).toEqual([["Mountains or the sea?"]]);
+  expect(said).toContainEqual(["live", 1]);
+  expect(said.at(-1)).toEqual([["The sea!", "Mountains or the sea?"]]);
 });

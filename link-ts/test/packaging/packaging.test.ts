@@ -43,7 +43,9 @@ beforeAll(async () => {
     "esbuild@0.25",
     "webpack@5",
     "webpack-cli@6",
-    "workerd@1", "jest@30", "jest-environment-jsdom@30",
+    "workerd@1",
+    "jest@30",
+    "jest-environment-jsdom@30",
   ]);
   server = await TestServer.start();
   browser = await launch();
@@ -302,21 +304,36 @@ test("types are found in every way of resolving", () => {
 });
 
 test("Node ends when its last live query is closed", () => {
-writeFileSync(join(folder, "idle.mjs"), first().replace("await client.disconnect();", ""));
-for (const options of [[], ["--experimental-websocket"]])
-expect(run("timeout", ["60", process.execPath, ...options, "idle.mjs"]).trim()).toMatch(PRINTED);
+  writeFileSync(
+    join(folder, "idle.mjs"),
+    first().replace("await client.disconnect();", ""),
+  );
+  for (const options of [[], ["--experimental-websocket"]])
+    expect(
+      run("timeout", ["60", process.execPath, ...options, "idle.mjs"]).trim(),
+    ).toMatch(PRINTED);
 });
 
 test("Jest with jsdom requires the package and runs its core", () => {
-mkdirSync(join(folder, "jest-app"));
-writeFileSync(join(folder, "jest-app/app.test.cjs"), `const { createClient } = require("kalam-link");
+  mkdirSync(join(folder, "jest-app"));
+  writeFileSync(
+    join(folder, "jest-app/app.test.cjs"),
+    `const { createClient } = require("kalam-link");
 test("core", () => expect(createClient({ url: "${server.url}" }).transaction([["SELECT $2", [1]]]))
-  .rejects.toMatchObject({ code: "INVALID_PARAMETER" }), 60_000);`);
-const report = run("npx", ["jest", "--env=jsdom", "--roots=jest-app", "--json"]);
-expect(JSON.parse(report).numPassedTests).toBe(1);
+  .rejects.toMatchObject({ code: "INVALID_PARAMETER" }), 60_000);`,
+  );
+  const report = run("npx", [
+    "jest",
+    "--env=jsdom",
+    "--roots=jest-app",
+    "--json",
+  ]);
+  expect(JSON.parse(report).numPassedTests).toBe(1);
 });
 
 test("the hooks say that they are for the client", () => {
-for (const name of ["react.js", "react.cjs"])
-expect(readFileSync(join(folder, "node_modules/kalam-link/dist", name), "utf8")).toMatch(/^"use client";/);
+  for (const name of ["react.js", "react.cjs"])
+    expect(
+      readFileSync(join(folder, "node_modules/kalam-link/dist", name), "utf8"),
+    ).toMatch(/^"use client";/);
 });

@@ -28,7 +28,7 @@ function Live({ room }: { room: string }) {
     [room],
   );
   globalThis.shown.push(`${room} ${status} ${rows[0]?.body}`);
-return (
+  return (
     <p id="live" data-status={status}>
       {error?.code}
       {rows.map(({ body }) => body).join(",")}

@@ -65,12 +65,23 @@ export class TestServer {
   }
 
   /** Runs the shell as root, and returns what it printed. */
-shell(...args: string[]): string {
-const login = ["--url", this.url, "-u", this.user, "--password", this.password];
-return execFileSync(join(dirname(binary), "kalam"), [...args, ...login], { encoding: "utf8", stdio: "pipe", env: { ...process.env, HOME: this.folder } });
-}
+  shell(...args: string[]): string {
+    const login = [
+      "--url",
+      this.url,
+      "-u",
+      this.user,
+      "--password",
+      this.password,
+    ];
+    return execFileSync(join(dirname(binary), "kalam"), [...args, ...login], {
+      encoding: "utf8",
+      stdio: "pipe",
+      env: { ...process.env, HOME: this.folder },
+    });
+  }
 
-/** Ends as a crash does, or politely. */
+  /** Ends as a crash does, or politely. */
   async stop(signal: "SIGKILL" | "SIGTERM" = "SIGTERM"): Promise<void> {
     const child = this.#process;
     if (!child || child.exitCode !== null) return;

@@ -55,7 +55,7 @@ export function Chat(props: { user: string; onLeave: () => void }) {
             <p>{room?.topic}</p>
           </div>
           <Online room={name} />
-<output className="status" data-status={status}>
+          <output className="status" data-status={status}>
             {STATUS[status]}
           </output>
         </header>

@@ -11,44 +11,63 @@ export function Messages(props: {
   user: string;
   outbox: Outbox;
 }) {
-  const { rows, status, error, hasMore, isLoadingMore, loadMore } = useLiveList<Message>({ table: "chat_app.messages", where: "room = $1", params: [props.room], by: "id", descending: true, pageSize: 200 });
-const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
+  const { rows, status, error, hasMore, isLoadingMore, loadMore } =
+    useLiveList<Message>({
+      table: "chat_app.messages",
+      where: "room = $1",
+      params: [props.room],
+      by: "id",
+      descending: true,
+      pageSize: 200,
+    });
+  const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
   // It scrolls from its end, so older rows move nothing, and a reader at the end stays there.
-const history = useRef<HTMLDivElement>(null);
-useLayoutEffect(() => {
-if (unsent.length > 0) history.current?.scrollTo({ top: 0 });
-}, [unsent.length]);
-const scrolled = ({ currentTarget: box }: UIEvent) => {
-if (box.scrollHeight + box.scrollTop < 2 * box.clientHeight) loadMore();
-};
+  const history = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    if (unsent.length > 0) history.current?.scrollTo({ top: 0 });
+  }, [unsent.length]);
+  const scrolled = ({ currentTarget: box }: UIEvent) => {
+    if (box.scrollHeight + box.scrollTop < 2 * box.clientHeight) loadMore();
+  };
 
   if (error) return <p role="alert">{error.message}</p>;
   const isEmpty = status === "live" && rows.length + unsent.length === 0;
   return (
-    <div className="history" ref={history} onScroll={scrolled}><ol className="messages" aria-busy={status === "loading" || isLoadingMore}>
-{hasMore && <li className="hint">Loading older messages</li>}
-      {isEmpty && <li className="hint">Nobody has said anything here yet.</li>}
-      {rows.toReversed().map((message, index, all) => (
-        <Line
-          key={String(message.id)}
-          message={message}
-          isOwn={message.author === props.user}
-          isFirst={all[index - 1]?.author !== message.author}
-        />
-      ))}
-      {unsent.map(({ id, body, failure }) => (
-        <li key={id} className="message own unsent">
-          <div className="bubble">
-            {body}
-            <small>{failure ?? "sending"}</small>
-          </div>
-        </li>
-      ))}
-    </ol></div>
+    <div className="history" ref={history} onScroll={scrolled}>
+      <ol
+        className="messages"
+        aria-busy={status === "loading" || isLoadingMore}
+      >
+        {hasMore && <li className="hint">Loading older messages</li>}
+        {isEmpty && (
+          <li className="hint">Nobody has said anything here yet.</li>
+        )}
+        {rows.toReversed().map((message, index, all) => (
+          <Line
+            key={String(message.id)}
+            message={message}
+            isOwn={message.author === props.user}
+            isFirst={all[index - 1]?.author !== message.author}
+          />
+        ))}
+        {unsent.map(({ id, body, failure }) => (
+          <li key={id} className="message own unsent">
+            <div className="bubble">
+              {body}
+              <small>{failure ?? "sending"}</small>
+            </div>
+          </li>
+        ))}
+      </ol>
+    </div>
   );
 }
 
-const Line = memo(function Line(props: { message: Message; isOwn: boolean; isFirst: boolean }) {
+const Line = memo(function Line(props: {
+  message: Message;
+  isOwn: boolean;
+  isFirst: boolean;
+}) {
   const { author, body, sent_at } = props.message;
   return (
     <li className={props.isOwn ? "message own" : "message"}>

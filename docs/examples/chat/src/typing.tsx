@@ -5,7 +5,8 @@ import type { Typing as Typist } from "./schema";
 export function Typing({ room, user }: { room: string; user: string }) {
   const { rows } = useLiveQuery<Typist>(
     "SELECT * FROM chat_app.typing WHERE room = $1",
-    [room], { keepPrevious: false }
+    [room],
+    { keepPrevious: false },
   );
   const names = rows.map(({ author }) => author).filter((one) => one !== user);
   return (
