@@ -62,7 +62,7 @@ check: check-rust check-js
 check-rust: setup-rust
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo clippy --package kalam-example-rust-browser --target $(WASM) --locked -- -D warnings
+	cargo clippy --package kalam-rust-browser --target $(WASM) --locked -- -D warnings
 	cargo test --quiet --locked --package kalam-model --test it tidy
 
 check-js: setup-rust setup-js

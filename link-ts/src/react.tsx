@@ -121,17 +121,22 @@ export function useLiveQuery<T = Row>(
     store.state,
     store.loading,
   );
-  const shown = useRef<{ client: KalamClient; rows: readonly T[] }>(undefined);
+  const shown = useRef<{
+    client: KalamClient;
+    store: LiveStore<T>;
+    rows: readonly T[];
+  }>(undefined);
+  // A query that loads a second time does so for another user, who must not see the rows of before.
+  const isFirstLoad =
+    state.status === "loading" && shown.current?.store !== store;
   useEffect(() => {
-    if (state.status !== "loading")
-      shown.current = { client, rows: state.rows };
-  }, [client, state]);
+    if (!isFirstLoad) shown.current = { client, store, rows: state.rows };
+  });
   const previous =
     keepPrevious && shown.current?.client === client
       ? shown.current.rows
       : undefined;
-  const rows =
-    state.status === "loading" ? (previous ?? initialRows) : undefined;
+  const rows = isFirstLoad ? (previous ?? initialRows) : undefined;
   return useMemo(() => (rows ? { ...state, rows } : state), [state, rows]);
 }
 

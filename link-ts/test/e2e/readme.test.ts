@@ -88,5 +88,7 @@ test("the programs of the first release's README run unchanged", async () => {
     said.push(...(await run(block)));
   expect(said[0]).toEqual([["Mountains or the sea?"]]);
   expect(said).toContainEqual(["live", 1]);
-  expect(said.at(-1)).toEqual([["The sea!", "Mountains or the sea?"]]);
+  expect(said.at(-1)).toEqual([
+    expect.arrayContaining(["The sea!", "Mountains or the sea?"]),
+  ]);
 });

@@ -126,6 +126,16 @@ impl SliceReader {
         }))
     }
 
+    /// Whether the range has more hot rows than that, found without decoding any. Rows of STREAM tables do not count.
+    pub fn has_more_hot_rows(&self, seqs: SeqRange, rows: usize) -> Result<bool, Error> {
+        let are_more = |hot: &crate::cold::HotRows| hot.rows > rows as u64;
+        Ok(
+            crate::cold::hot_rows(&self.snapshot, &self.slice, seqs, are_more)?
+                .as_ref()
+                .is_some_and(are_more),
+        )
+    }
+
     /// The first deletes after a seq.
     pub fn tombstones(&self, after: SeqId, limit: usize) -> Result<Vec<Tombstone>, Error> {
         crate::hot::tombstones(

@@ -298,7 +298,7 @@ async fn a_token_goes_with_the_upgrade_where_that_is_wanted() {
         assert_eq!(peer.authorization, "Bearer 2");
         assert_eq!(
             peer.query,
-            "serialization=json&compression=none&features=resync,auth_expiring,pong,seq"
+            "serialization=json&compression=none&features=resync,auth_expiring,pong,seq,commits"
         );
         peer.accept().await;
         peer

@@ -34,7 +34,7 @@ fn the_first_message_names_everything_that_the_session_understands() {
         bench.sent(),
         [
             json!({"type": "authenticate", "method": "jwt", "token": "token", "protocol":
-            {"serialization": "json", "compression": "none", "features": ["resync", "auth_expiring", "pong", "seq"]}})
+            {"serialization": "json", "compression": "none", "features": ["resync", "auth_expiring", "pong", "seq", "commits"]}})
         ]
     );
 }
@@ -58,7 +58,7 @@ fn a_token_goes_with_the_upgrade_where_that_is_wanted() {
             assert_eq!(dial.bearer.as_deref(), Some("secret"));
             assert_eq!(
                 dial.url,
-                "ws://server/v1/ws?serialization=msgpack&compression=gzip&features=resync,auth_expiring,pong,seq"
+                "ws://server/v1/ws?serialization=msgpack&compression=gzip&features=resync,auth_expiring,pong,seq,commits"
             );
             assert!(!format!("{dial:?}").contains("secret"));
         }

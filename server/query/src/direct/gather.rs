@@ -190,6 +190,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
     ) -> Result<(), Stop> {
         let (Scannable::All(seqs) | Scannable::Newest(seqs)) = scannable;
         let mut scan = self.readers[0].rows(seqs, direction)?;
+        let mut may_be_too_large = enough > self.rows_max;
         while self.passed.len() < enough {
             let count = self.next_count(enough).min(SCANNED_AT_ONCE);
             let mut rows = Vec::with_capacity(count);
@@ -198,6 +199,13 @@ impl<'a, 'q> Gatherer<'a, 'q> {
             {
                 self.spend(1, row.memory_bytes())?;
                 rows.push((seq, row));
+            }
+            // Counting costs a fraction of reading rows in vain. Small tables are spared it.
+            if rows.len() == SCANNED_AT_ONCE
+                && std::mem::take(&mut may_be_too_large)
+                && self.readers[0].has_more_hot_rows(seqs, self.rows_max)?
+            {
+                return Err(Stop::ForPlanner);
             }
             if rows.is_empty() {
                 return if matches!(scannable, Scannable::All(_)) {

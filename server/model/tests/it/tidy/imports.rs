@@ -28,7 +28,7 @@ const TABLE: [Allowed; 12] = [
         heavy: &["wasm-bindgen", "web-sys", "js-sys", "gloo", "futures"],
     },
     Allowed {
-        package: "kalam-example-rust-browser",
+        package: "kalam-rust-browser",
         ours: &["kalam-link-wasm"],
         heavy: &["wasm-bindgen", "web-sys"],
     },
