@@ -2,44 +2,62 @@
 
 const MICROS_PER_MILLI = 1000;
 
-/** On a date that was read: its cell. Each bundle of the package finds the same symbol. */
-const CELL = Symbol.for("kalam-link.micros");
-
 /** Microseconds of these first weeks of 1970 can look like another unit, which the server refuses. */
 const AMBIGUOUS_MS = { from: 36, until: Date.UTC(1970, 2) };
 
 /** Microseconds since 1970; as text where a number would round them. */
 export type TimeCell = number | string;
 
-/** The microseconds after the last whole millisecond. */
-function restOf(cell: TimeCell): number {
-  const rest =
-    typeof cell === "number"
-      ? cell % MICROS_PER_MILLI
-      : Number(BigInt(cell) % 1000n);
-  return rest < 0 ? rest + MICROS_PER_MILLI : rest;
+/** Its subclass puts private fields on the date itself: unseen by equality checks, and much cheaper than a hidden property. */
+class OnDate {
+  constructor(date: Date) {
+    // biome-ignore lint/correctness/noConstructorReturn: that is how the date gets the fields.
+    return date;
+  }
 }
 
-function millisOf(cell: TimeCell): number {
-  const rest = restOf(cell);
-  return typeof cell === "number"
-    ? (cell - rest) / MICROS_PER_MILLI
-    : Number((BigInt(cell) - BigInt(rest)) / 1000n);
+/** The microseconds after a date's millisecond. They count as long as it is not set to another time. */
+class Micros extends OnDate {
+  readonly #ms: number;
+  readonly #micros: number;
+
+  constructor(date: Date, micros: number) {
+    super(date);
+    this.#ms = date.getTime();
+    this.#micros = micros;
+  }
+
+  static of(date: Date): number {
+    return #ms in date && date.#ms === date.getTime() ? date.#micros : 0;
+  }
 }
 
-/** An ordinary `Date`, which remembers its microseconds as long as it is not set to another time. */
+const SHARED = Symbol.for("kalam-link.micros");
+
+/** Each bundle of the package has a copy of the class, and all use the first. */
+function sharedMicros(): typeof Micros {
+  const scope = globalThis as { [SHARED]?: typeof Micros };
+  scope[SHARED] ??= Micros;
+  return scope[SHARED];
+}
+
+/** An ordinary `Date`, which remembers its microseconds. */
 export function readDate(cell: TimeCell): Date {
-  const date = new Date(millisOf(cell));
-  return restOf(cell)
-    ? Object.defineProperty(date, CELL, { value: cell })
-    : date;
+  const isNumber = typeof cell === "number";
+  const ms = isNumber
+    ? Math.trunc(cell / MICROS_PER_MILLI)
+    : Number(BigInt(cell) / 1000n);
+  const rest = isNumber
+    ? cell - ms * MICROS_PER_MILLI
+    : Number(BigInt(cell) % 1000n);
+  const date = new Date(rest < 0 ? ms - 1 : ms);
+  if (rest !== 0)
+    new (sharedMicros())(date, rest < 0 ? rest + MICROS_PER_MILLI : rest);
+  return date;
 }
 
-function microsOf(date: Date & { [CELL]?: TimeCell }): number {
-  const cell = date[CELL];
-  return cell !== undefined && millisOf(cell) === date.getTime()
-    ? restOf(cell)
-    : 0;
+function microsOf(date: Date): number {
+  return sharedMicros().of(date);
 }
 
 /** ISO 8601 with six digits after the seconds. */

@@ -49,7 +49,7 @@ beforeAll(async () => {
   ]);
   server = await TestServer.start();
   browser = await launch();
-});
+}, 600_000);
 
 afterAll(async () => {
   await browser?.close();

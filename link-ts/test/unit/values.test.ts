@@ -74,3 +74,12 @@ test("objects in arrays stand as themselves, and lose nothing either", () => {
     `{"id":"1","in":[{"at":"${text}","bytes":[1,2]}]}`,
   );
 });
+
+test("a date keeps its microseconds until it is set", () => {
+  for (const cell of [-1, 9_007_199_254_739_999, -9_007_199_254_739_999]) {
+    const date = read("Timestamp", cell) as Date;
+    expect(toCell(date)).toBe(cell);
+    date.setTime(5);
+    expect(toCell(date)).toBe(5_000);
+  }
+});

@@ -41,9 +41,12 @@ impl Compiler<'_> {
             return Ok(operands);
         }
         let is_declared = self.uses.declared_decimals > declared_before;
+        // In `f IN (0.5, $1)` the parameter is a cell of `f`, as it is in `f = $1`.
+        let meets_float =
+            purpose == Purpose::Comparison && operands[0].ty == Ty::Known(DataType::Float);
         for (operand, ast) in operands.iter_mut().zip(written) {
             match &operand.node {
-                Node::Parameter { index, .. } if !is_declared => {
+                Node::Parameter { index, .. } if !is_declared && !meets_float => {
                     operand.node = Node::NumberParameter(*index)
                 }
                 Node::Constant(Value::Text(text)) if purpose == Purpose::Comparison => {

@@ -196,6 +196,8 @@ impl<'a> Compiler<'a> {
             return self.push(name, data_type, value);
         };
         let (value, data_type) = match argument {
+            // The planner refuses two aggregates that differ only in a cast.
+            Some(ast::Expr::Cast { .. }) => return None,
             Some(argument) => self.value(argument)?,
             None => (
                 Written {
