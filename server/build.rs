@@ -1,10 +1,18 @@
-//! Tells the source when it was compiled, for `/health`.
+//! Tells the source when it was compiled, for `/health`, and has it compiled again when the Admin UI was built.
 
+use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=SOURCE_DATE_EPOCH");
+    // A path that is missing would count as changed every time.
+    if let Some(folder) = ["../ui/dist", "../ui"]
+        .into_iter()
+        .find(|folder| Path::new(folder).exists())
+    {
+        println!("cargo::rerun-if-changed={folder}");
+    }
     let given = std::env::var("SOURCE_DATE_EPOCH")
         .ok()
         .and_then(|text| text.parse::<u64>().ok());

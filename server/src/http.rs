@@ -84,6 +84,7 @@ pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
         body_limits(config),
     ));
     let router = routes
+        .merge(crate::ui::routes())
         .merge(extra)
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)

@@ -13,6 +13,7 @@ mod node;
 mod secrets;
 pub mod shutdown;
 mod statements;
+mod ui;
 mod ws;
 
 pub use announcement::Announcement;

@@ -1,6 +1,7 @@
 //! The program `kalamdb-server`.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -131,6 +132,10 @@ async fn serve(config: Config) -> Result<(), Error> {
         env!("CARGO_PKG_VERSION"),
         node.address()
     ));
+    say(&format!(
+        "The Admin UI is at {}",
+        ui_address(node.address())
+    ));
     // Hashing root's password took 19 MiB.
     return_memory(true);
     tokio::spawn(keep_returning_memory());
@@ -148,4 +153,13 @@ async fn serve(config: Config) -> Result<(), Error> {
 fn say(line: &str) {
     let mut output = std::io::stdout().lock();
     let _ = writeln!(output, "{line}").and_then(|()| output.flush());
+}
+
+/// Browsers do not open `0.0.0.0`.
+fn ui_address(address: SocketAddr) -> String {
+    if address.ip().is_unspecified() {
+        format!("http://localhost:{}/ui", address.port())
+    } else {
+        format!("http://{address}/ui")
+    }
 }

@@ -2,6 +2,8 @@
 //!
 //! The recorder belongs to one node, not to the process: several nodes in one process count apart.
 
+mod sampler;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,6 +15,12 @@ use metrics::{
     gauge, histogram, with_local_recorder,
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
+use parking_lot::Mutex;
+
+pub(crate) use sampler::Sampler;
+
+/// An hour: longer requests count as that long.
+const LATENCY_US_MAX: u64 = 3_600_000_000;
 
 /// Seconds; from a point read to the statement timeout.
 const SECONDS_BUCKETS: [f64; 14] = [
@@ -36,7 +44,7 @@ const ROUTES: [&str; 16] = [
     "/v1/api/sql",
     "/v1/ws",
     "none",
-    // What tests add.
+    // The Admin UI, and what tests add.
     "other",
 ];
 
@@ -49,6 +57,8 @@ pub(crate) struct Metrics {
     handle: PrometheusHandle,
     started: Instant,
     counters: Counters,
+    /// Of the SQL requests since the last sample.
+    latencies_us: Mutex<hdrhistogram::Histogram<u32>>,
 }
 
 struct Counters {
@@ -127,6 +137,10 @@ impl Metrics {
             recorder,
             started: Instant::now(),
             counters,
+            latencies_us: Mutex::new(
+                hdrhistogram::Histogram::new_with_max(LATENCY_US_MAX, 2)
+                    .expect("the bounds are sound"),
+            ),
         }
     }
 
@@ -274,7 +288,12 @@ impl Drop for RunningSql {
     fn drop(&mut self) {
         let counters = &self.metrics.counters;
         counters.requests_running.decrement(1.0);
-        counters.sql_seconds.record(self.started.elapsed());
+        let took = self.took();
+        counters.sql_seconds.record(took);
+        self.metrics
+            .latencies_us
+            .lock()
+            .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         if !self.ended {
             counters.statements_cancelled.increment(1);
         }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use kalam_engine::{Durability, Engine, EngineOptions};
 use kalam_model::Timestamp;
-use kalam_query::{Executor, Limits, ServerFacts, SettingRow};
+use kalam_query::{Executor, Limits, Recent, ServerFacts, SettingRow};
 use kalam_segment::FileOptions;
 use kalam_store::cold::recover as segments;
 use kalam_store::{Store, StoreOptions};
@@ -23,7 +23,7 @@ use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
 use crate::http::serve::Server;
 use crate::http::{self, Reach};
-use crate::metrics::Metrics;
+use crate::metrics::{Metrics, Sampler};
 use crate::secrets;
 use crate::shutdown::Lifecycle;
 
@@ -33,7 +33,7 @@ const DATABASE_FOLDER: &str = "db";
 /// Where the storage `local` is.
 const STORAGE_FOLDER: &str = "storage";
 
-/// How often caches and counters are tidied.
+/// How often caches and counters are tidied, and the load is sampled.
 const TIDY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How often it is written when accounts were used last: this much of it a crash may lose.
@@ -118,18 +118,16 @@ impl Node {
         };
         let metrics = Arc::new(Metrics::new());
         let lifecycle = Lifecycle::default();
+        let facts = facts(config, started_at);
         let tidying = tokio::spawn(tidy(
+            Sampler::new(facts.metrics.clone(), config.data.dir.join(DATABASE_FOLDER)),
             Arc::clone(&engine),
             Arc::clone(&auth),
             rate.clone(),
             Arc::clone(&metrics),
         ));
         let parts = http::Parts {
-            executor: Executor::new(
-                Arc::clone(&engine),
-                limits(config),
-                facts(config, started_at),
-            ),
+            executor: Executor::new(Arc::clone(&engine), limits(config), facts),
             engine: Arc::clone(&engine),
             auth,
             rate,
@@ -139,6 +137,7 @@ impl Node {
         };
         let front = http::front(parts, config, extra);
         let server = Server::start(listener, front, &config.server, lifecycle, metrics);
+        tracing::info!(%address, version = env!("CARGO_PKG_VERSION"), "started");
         Ok(Self {
             address,
             first_password,
@@ -335,10 +334,13 @@ fn facts(config: &Config, started_at: Timestamp) -> ServerFacts {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_at,
         settings: config.entries().into_iter().map(row).collect(),
+        log: crate::logging::RECENT.clone(),
+        metrics: Recent::default(),
     }
 }
 
 async fn tidy(
+    mut sampler: Sampler,
     engine: Arc<Engine>,
     auth: Arc<Auth>,
     rate: Option<Arc<RateLimit>>,
@@ -350,6 +352,7 @@ async fn tidy(
         interval.tick().await;
         auth.tidy();
         metrics.tidy();
+        sampler.sample(&metrics, &engine);
         if let Some(rate) = &rate {
             rate.tidy();
         }

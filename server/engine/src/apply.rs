@@ -8,6 +8,7 @@ mod ddl;
 mod index;
 mod meta;
 mod reconcile;
+mod saved_query;
 mod segment;
 mod user;
 mod write;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use kalam_model::{
-    Applied, AuditRecord, Command, GroupId, IndexDef, MetaCommand, Namespace, Rejection,
-    StorageDef, TableDef, TableId, Timestamp, ViewDef,
+    Applied, AuditRecord, Command, GroupId, IndexDef, MetaCommand, Namespace, QueryList, Rejection,
+    SavedQuery, StorageDef, TableDef, TableId, Timestamp, UserId, ViewDef,
 };
 
 use crate::Engine;
@@ -196,6 +196,40 @@ impl Engine {
     /// Adds a line to the audit log.
     pub async fn audit(&self, record: AuditRecord) -> Result<(), Error> {
         done(self.meta(MetaCommand::Audit { record }).await?)
+    }
+
+    pub async fn save_query(
+        &self,
+        user: UserId,
+        list: QueryList,
+        query: SavedQuery,
+    ) -> Result<(), Error> {
+        match self
+            .meta(MetaCommand::SaveQuery { user, list, query })
+            .await?
+        {
+            Applied::Rejected(Rejection::ListFull) => Err(Error::QueryListFull),
+            other => done(other),
+        }
+    }
+
+    /// One query, or without a name all of the list.
+    pub async fn forget_queries(
+        &self,
+        user: UserId,
+        list: QueryList,
+        name: Option<String>,
+    ) -> Result<(), Error> {
+        match self
+            .meta(MetaCommand::ForgetQueries { user, list, name })
+            .await?
+        {
+            Applied::Rejected(Rejection::Missing { name }) => Err(Error::NotFound {
+                kind: "saved query",
+                name,
+            }),
+            other => done(other),
+        }
     }
 
     pub async fn put_setting(&self, name: &str, value: &str) -> Result<(), Error> {

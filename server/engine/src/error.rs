@@ -1,6 +1,6 @@
 //! Why the engine did not do what it was asked.
 
-use kalam_model::{Applied, ErrorCode, Namespace, TableId, UserId};
+use kalam_model::{Applied, ErrorCode, Namespace, QueryList, TableId, UserId};
 
 /// One error of the engine.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +31,14 @@ pub enum Error {
 
     #[error("{kind} '{name}' already exists")]
     Exists { kind: &'static str, name: String },
+    #[error("{kind} not found: `{name}`")]
+    NotFound { kind: &'static str, name: String },
+    #[error(
+        "an account keeps at most {} queries, with {} bytes together",
+        QueryList::ENTRIES_MAX,
+        QueryList::BYTES_MAX
+    )]
+    QueryListFull,
     #[error("namespace not found: `{0}`")]
     NamespaceNotFound(Namespace),
     #[error("table not found: `{0}`")]
@@ -134,7 +142,8 @@ impl Error {
             Self::NamespaceNotFound(_) => ErrorCode::NamespaceNotFound,
             Self::TableNotFound(_) => ErrorCode::TableNotFound,
             Self::NotUnique { .. } | Self::ValuesTooLong { .. } => ErrorCode::ConstraintViolation,
-            Self::IndexNotFound(_)
+            Self::NotFound { .. }
+            | Self::IndexNotFound(_)
             | Self::SegmentNotFound(_)
             | Self::JobNotFound(_)
             | Self::ViewNotFound(_)
@@ -143,6 +152,7 @@ impl Error {
             | Self::NamespaceRequired(_)
             | Self::UserNotDeleted(_)
             | Self::UserPurged(_)
+            | Self::QueryListFull
             | Self::RootRequired
             | Self::StorageInUse { .. }
             | Self::NotDamaged(_)

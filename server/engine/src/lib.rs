@@ -21,6 +21,7 @@ mod seen;
 pub mod users;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use kalam_link_core::SeqId;
 use kalam_model::{Applied, Command, GroupId, RowKey, Snowflakes, Timestamp, WriteCommand};
@@ -89,6 +90,7 @@ pub struct Engine {
     snowflakes: Snowflakes,
     drawn: Drawn,
     locks: KeyLocks,
+    rows_written: AtomicU64,
 }
 
 impl Engine {
@@ -144,6 +146,7 @@ impl Engine {
             snowflakes: Snowflakes::new(options.node, drawn_until),
             drawn,
             locks: KeyLocks::new(),
+            rows_written: AtomicU64::new(0),
         }))
     }
 
@@ -221,9 +224,20 @@ impl Engine {
                 bytes_max: COMMAND_BYTES_MAX,
             });
         }
-        self.proposer
+        let applied = self
+            .proposer
             .propose(GroupId::LOCAL, Command::Write(command))
-            .await
+            .await?;
+        if let Applied::Written(outcome) = &applied {
+            self.rows_written.fetch_add(outcome.rows, Ordering::Relaxed);
+        }
+        Ok(applied)
+    }
+
+    /// Rows inserted, updated and deleted since the start.
+    #[must_use]
+    pub fn rows_written(&self) -> u64 {
+        self.rows_written.load(Ordering::Relaxed)
     }
 
     /// Waits for exclusive use of these keys among conditional writes (I10), so that honest users of a hot key do not

@@ -218,6 +218,16 @@ impl Live {
         self.hub.kill(live_id)
     }
 
+    /// Closes a connection, if it is still there.
+    pub fn kill_session(&self, session_id: &str) {
+        let wanted = session_id.parse().ok();
+        self.hub.visit_connections(|number, connected| {
+            if Some(number) == wanted {
+                connected.queue.push(queue::Event::SessionKilled);
+            }
+        });
+    }
+
     /// Open connections.
     #[must_use]
     pub fn connections(&self) -> usize {

@@ -10,6 +10,7 @@ use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::name::{Namespace, TableId};
 use crate::record::{self, RecordError};
 use crate::row::{Row, RowKey};
+use crate::saved_query::{QueryList, SavedQuery};
 use crate::scope::Scope;
 use crate::segment::{Begun, Segment, SliceFolder};
 use crate::seq_range::SeqRange;
@@ -322,6 +323,18 @@ pub enum MetaCommand {
         name: String,
         value: String,
     },
+    /// Replaces a query of the same name; in the history, one of the same text.
+    SaveQuery {
+        user: UserId,
+        list: QueryList,
+        query: SavedQuery,
+    },
+    /// Removes one query, or without a name all of the list.
+    ForgetQueries {
+        user: UserId,
+        list: QueryList,
+        name: Option<String>,
+    },
 }
 
 /// What applying a command produced.
@@ -383,6 +396,8 @@ pub enum Rejection {
     Missing { name: String },
     /// The namespace is not empty.
     NamespaceNotEmpty { name: String },
+    /// A list of queries has no room.
+    ListFull,
     /// A refresh token was used twice or its account has changed; its family is revoked.
     RefreshReused,
     /// A row does not have the form of its table, or a key column is null: a defect of whoever made the command.

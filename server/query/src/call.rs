@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Presence};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
+use kalam_sql::statement::IfExists;
 use kalam_sql::{Effort, EvalContext, RoundedParams};
 use serde_json::Value as Json;
 
@@ -127,6 +128,22 @@ impl<'a> Call<'a> {
 
     pub fn message(&self, text: impl Into<String>) -> Answer {
         result::message(&self.caller.user, text)
+    }
+
+    /// The answer of `DROP … [IF EXISTS]`.
+    pub fn dropped(
+        &self,
+        what: &str,
+        if_exists: IfExists,
+        outcome: Result<(), kalam_engine::Error>,
+    ) -> Result<Answer, Error> {
+        match outcome {
+            Ok(()) => Ok(self.message(format!("{what} dropped"))),
+            Err(kalam_engine::Error::NotFound { .. }) if if_exists == IfExists::Ignore => {
+                Ok(self.message(format!("{what} not found")))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     pub fn timeout(&self) -> Error {

@@ -25,7 +25,7 @@ use crate::result::{self, Answer};
 use crate::select::{Planner, Selection};
 use crate::server_facts::ServerFacts;
 use crate::unsent::UnsentAnswers;
-use crate::{cold_tier, ddl, dml, encode, live, read, transaction, users};
+use crate::{cold_tier, ddl, dml, encode, live, read, saved_queries, transaction, users};
 
 /// What a request gave: a result per statement, up to the one that failed.
 #[derive(Debug)]
@@ -343,6 +343,8 @@ impl Call<'_> {
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,
             Statement::RestoreUser { user } => users::restore(self, user).await,
             Statement::KillLiveQuery { id } => live::kill(self, id).await,
+            Statement::KillSession { id } => live::kill_session(self, id).await,
+            Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
             Statement::Unsupported { what } => Err(Error::unsupported(what.clone())),
             Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
             Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),

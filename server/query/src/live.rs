@@ -1,4 +1,4 @@
-//! SUBSCRIBE TO and KILL LIVE QUERY.
+//! SUBSCRIBE TO, KILL LIVE QUERY and KILL SESSION.
 //!
 //! Rows of a subscription go over the WebSocket only: SUBSCRIBE TO checks that the caller may have it and answers what a
 //! client sends there.
@@ -104,4 +104,21 @@ pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
             .await?;
     }
     Ok(call.message(format!("Live query killed: {id}")))
+}
+
+/// Closes a socket that the caller sees in `system.sessions`. Its client may connect again.
+pub(crate) async fn kill_session(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
+    let engine = &call.inner.engine;
+    let session = system::sessions::visible(engine, call.caller)
+        .find(|session| session.session_id == id)
+        .ok_or_else(|| kalam_engine::Error::NotFound {
+            kind: "session",
+            name: id.to_owned(),
+        })?;
+    if let Some(owner) = session.user_id.filter(|owner| *owner != call.caller.user) {
+        call.audit("KILL_SESSION", owner.as_str(), "success")
+            .await?;
+    }
+    engine.live().kill_session(id);
+    Ok(call.message(format!("Session killed: {id}")))
 }

@@ -1,13 +1,19 @@
 //! What the server tells the executor about itself.
 
-use kalam_model::Timestamp;
+use std::collections::VecDeque;
+use std::sync::Arc;
 
-/// What `system.settings` and `system.stats` say about this server.
+use kalam_model::Timestamp;
+use parking_lot::Mutex;
+
+/// What tables of `system` say about this server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerFacts {
     pub version: String,
     pub started_at: Timestamp,
     pub settings: Vec<SettingRow>,
+    pub log: Recent<LogLine>,
+    pub metrics: Recent<MetricsSample>,
 }
 
 /// One row of `system.settings`. Secrets never stand here.
@@ -19,4 +25,67 @@ pub struct SettingRow {
     pub category: String,
     /// `default`, `file`, `environment`, `flag`.
     pub origin: String,
+}
+
+/// One row of `system.server_logs`.
+#[derive(Debug)]
+pub struct LogLine {
+    pub at: Timestamp,
+    pub level: &'static str,
+    pub thread: Option<String>,
+    pub target: &'static str,
+    pub line: Option<u32>,
+    pub message: String,
+}
+
+/// One row of `system.metrics`. Rates and latencies are of the time since the sample before.
+#[derive(Debug)]
+pub struct MetricsSample {
+    pub at: Timestamp,
+    pub writes_per_second: f64,
+    pub requests_per_second: f64,
+    /// The 50th, 95th and 99th percentile; none without requests.
+    pub latency_ms: [Option<f64>; 3],
+    pub subscriptions: usize,
+    pub sockets: usize,
+    pub memory_bytes: Option<u64>,
+    pub disk_bytes: Option<u64>,
+}
+
+/// The newest entries of something that goes on, each with its number. Clones share them.
+#[derive(Debug)]
+pub struct Recent<T>(Arc<Mutex<VecDeque<(u64, T)>>>);
+
+impl<T> Recent<T> {
+    const ENTRIES_MAX: usize = 1_000;
+
+    pub fn push(&self, entry: T) {
+        let mut entries = self.0.lock();
+        let number = entries.back().map_or(1, |(last, _)| last + 1);
+        if entries.len() == Self::ENTRIES_MAX {
+            entries.pop_front();
+        }
+        entries.push_back((number, entry));
+    }
+
+    /// Oldest first.
+    pub(crate) fn map<R>(&self, read: impl Fn(u64, &T) -> R) -> Vec<R> {
+        self.0
+            .lock()
+            .iter()
+            .map(|(number, entry)| read(*number, entry))
+            .collect()
+    }
+}
+
+impl<T> Clone for Recent<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> Default for Recent<T> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
 }

@@ -10,14 +10,18 @@ mod information_schema;
 mod jobs;
 pub(crate) mod live;
 pub(crate) mod manifest;
+mod metrics;
 mod namespaces;
 mod pages;
+mod saved_queries;
 pub(crate) mod served;
-mod sessions;
+mod server_logs;
+pub(crate) mod sessions;
 mod settings;
 mod stats;
 mod storages;
 mod table_schemas;
+mod table_sizes;
 mod tables;
 mod users;
 
@@ -55,8 +59,11 @@ enum Rows {
 /// Tables of `system` whose rows depend on the caller.
 const OF_EVERYBODY: [&str; 3] = ["live", "live_queries", "sessions"];
 
+/// Tables of `system` of which administrators too see only their own rows. They have no live queries.
+const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
+
 /// Every table that the server fills, in order of name.
-const TABLES: [ServerTable; 20] = [
+const TABLES: &[ServerTable] = &[
     information_schema::COLUMNS,
     information_schema::SCHEMATA,
     information_schema::TABLES,
@@ -68,13 +75,18 @@ const TABLES: [ServerTable; 20] = [
     live::TABLE,
     live::QUERIES,
     manifest::TABLE,
+    metrics::TABLE,
     namespaces::TABLE,
+    saved_queries::HISTORY,
+    saved_queries::TABLE,
     table_schemas::SCHEMAS,
+    server_logs::TABLE,
     sessions::TABLE,
     settings::TABLE,
     stats::TABLE,
     storages::TABLE,
     table_schemas::TABLE,
+    table_sizes::TABLE,
     tables::TABLE,
     users::TABLE,
 ];
@@ -84,6 +96,7 @@ impl ServerTable {
     fn is_for(&self, caller: &Caller) -> bool {
         self.namespace == INFORMATION_SCHEMA
             || OF_EVERYBODY.contains(&self.name)
+            || PRIVATE.contains(&self.name)
             || caller.role.is_admin()
             || (self.name == jobs::TABLE.name && caller.role == Role::Service)
     }

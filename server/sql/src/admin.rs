@@ -9,18 +9,19 @@ use crate::error::Error;
 use crate::input::Input;
 use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
 
-/// In CREATE, ALTER, DROP and RESTORE USER, puts a string in the place of each parameter.
-pub(crate) fn bind_account_params(
-    tokens: &mut [TokenWithSpan],
-    params: &[Json],
-) -> Result<(), Error> {
+/// In statements about accounts and saved queries, puts a string in the place of each parameter.
+pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
     let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
-    if !is(1, "USER")
-        || is(2, "TABLE")
-        || !["CREATE", "ALTER", "DROP", "RESTORE"]
-            .iter()
-            .any(|verb| is(0, verb))
-    {
+    let begins = |words: &str| words.split(' ').enumerate().all(|(at, word)| is(at, word));
+    let forms = [
+        "CREATE USER",
+        "ALTER USER",
+        "DROP USER",
+        "RESTORE USER",
+        "SAVE QUERY",
+        "DROP SAVED QUERY",
+    ];
+    if is(2, "TABLE") || !forms.into_iter().any(begins) {
         return Ok(());
     }
     for token in tokens {

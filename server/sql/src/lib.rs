@@ -28,6 +28,7 @@ mod predicate;
 mod query;
 mod restrictions;
 mod rounded;
+pub mod saved_query;
 pub mod statement;
 pub mod storage;
 mod subscribe;

@@ -39,7 +39,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
     parse_with(text, &[])
 }
 
-/// The same. Statements about accounts have no expressions, and take their parameters here: they must not be kept.
+/// The same. Statements about accounts and saved queries have no expressions, and take their parameters here: they must not be kept.
 pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
     if pieces.is_empty() {
@@ -117,7 +117,7 @@ pub(crate) fn moved(error: Error, (start_line, start_column): (u64, u64)) -> Err
 fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error> {
     let dialect = KalamDialect::default();
     let mut tokens = Tokens::read(&dialect, text)?;
-    admin::bind_account_params(&mut tokens.list, params)?;
+    admin::bind_text_params(&mut tokens.list, params)?;
     refuse_inline_user(&tokens.list)?;
     let mut input = Input::new(&dialect, tokens.list);
     let statement = statement(&mut input)?;
@@ -235,11 +235,8 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
     if let Some(unbuilt) = admin::unbuilt(input) {
         return unbuilt;
     }
-    if let Some(statement) = crate::storage::statement(input)? {
-        return Ok(Statement::Storage(Box::new(statement)));
-    }
-    if let Some(statement) = crate::index::statement(input)? {
-        return Ok(Statement::Index(statement));
+    if let Some(statement) = statement_by_subject(input)? {
+        return Ok(statement);
     }
     let first = input.word(0).unwrap_or_default();
     match first.as_str() {
@@ -260,6 +257,9 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
             Ok(Statement::Subscribe(Box::new(subscription)))
         }
         "KILL" if input.eat("KILL LIVE QUERY") => admin::kill_live_query(input),
+        "KILL" if input.eat("KILL SESSION") => Ok(Statement::KillSession {
+            id: input.string("the id of a session")?,
+        }),
         "DESCRIBE" | "DESC" => {
             input.parser.advance_token();
             admin::describe(input)
@@ -288,6 +288,17 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
         foreign if admin::FOREIGN.contains(&foreign) => Err(Error::unsupported(foreign)),
         _ => Err(input.expected("a statement")),
     }
+}
+
+/// Statements that the module of their subject recognises.
+fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Error> {
+    Ok(if let Some(statement) = crate::storage::statement(input)? {
+        Some(Statement::Storage(Box::new(statement)))
+    } else if let Some(statement) = crate::index::statement(input)? {
+        Some(Statement::Index(statement))
+    } else {
+        crate::saved_query::statement(input)?.map(Statement::SavedQuery)
+    })
 }
 
 fn explain(input: &mut Input<'_>) -> Result<Statement, Error> {

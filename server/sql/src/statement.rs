@@ -7,6 +7,7 @@ use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};
 use sqlparser::ast;
 
 use crate::index::IndexStatement;
+use crate::saved_query::SavedQueryStatement;
 use crate::storage::StorageStatement;
 use crate::subscribe::Subscription;
 
@@ -118,6 +119,11 @@ pub enum Statement {
     KillLiveQuery {
         id: String,
     },
+    KillSession {
+        id: String,
+    },
+
+    SavedQuery(SavedQueryStatement),
 
     /// Part of the language, not of this server: answered with UNSUPPORTED and this name.
     Unsupported {

@@ -8,8 +8,8 @@ use std::ops::ControlFlow;
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
     AuditRecord, Begun, FileWork, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef, Place,
-    RecordError, RefreshFamily, Scope, Segment, SliceFolder, StorageDef, TableDef, TableId,
-    TableNumber, Timestamp, UserRecord, ViewDef, record,
+    QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment, SliceFolder, StorageDef,
+    TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef, record,
 };
 use kalam_segment::lease;
 use serde::de::DeserializeOwned;
@@ -79,6 +79,8 @@ pub const INDEX_COPIES: Space<(GroupId, TableNumber, IndexNumber), IndexDef> =
     Space::new(26, "index copy");
 /// Slices whose indexes may have entries that count no more.
 pub const SWEEPS: Space<Slice, Sweep> = Space::new(27, "sweep");
+/// Saved queries and history, by account, list and name.
+pub const QUERIES: Space<(UserId, QueryList, String), SavedQuery> = Space::new(28, "saved query");
 
 /// Name in [`COUNTERS`] of the next number of a table or index.
 pub const TABLE_COUNTER: &str = "table";
@@ -347,6 +349,24 @@ impl MetaKey for UserId {
         self.as_str().push_to(bytes);
     }
 }
+
+impl MetaKey for String {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.as_str().push_to(bytes);
+    }
+}
+
+impl MetaKey for QueryList {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        bytes.push(match self {
+            Self::Saved => 0,
+            Self::History => 1,
+        });
+    }
+}
+
+impl PrefixOf<(UserId, QueryList, String)> for UserId {}
+impl PrefixOf<(UserId, QueryList, String)> for (&UserId, QueryList) {}
 
 impl MetaKey for u32 {
     fn push_to(&self, bytes: &mut Vec<u8>) {

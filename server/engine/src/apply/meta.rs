@@ -5,7 +5,7 @@ use kalam_store::{Batch, meta};
 
 use super::segment::put_storage;
 use super::user::put_last_seen;
-use super::{Applier, Refusal};
+use super::{Applier, Refusal, saved_query};
 
 impl Applier {
     pub(super) fn apply_meta(
@@ -56,6 +56,8 @@ impl Applier {
                 meta::append_audit(batch, &record)?;
                 Ok(Applied::Done)
             }
+            M::SaveQuery { user, list, query } => saved_query::save(batch, &user, list, &query),
+            M::ForgetQueries { user, list, name } => saved_query::forget(batch, user, list, name),
             M::PutSetting { name, value } => {
                 meta::SETTINGS.put(batch, &name, &(name.clone(), value));
                 Ok(Applied::Done)

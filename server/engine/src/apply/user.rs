@@ -72,6 +72,7 @@ impl Applier {
         if stored.revision != revision || stored.deleted_at.is_none() {
             return Err(Rejection::Stale.into());
         }
+        meta::QUERIES.delete_under(batch, id)?;
         let purged = UserRecord {
             email: None,
             authentication: Authentication::Internal,

@@ -318,6 +318,7 @@ impl Conn {
                         self.output.push_back(Output::Recheck(caller.user.clone()));
                     }
                 }
+                Event::SessionKilled => return self.close(close::POLICY, "ended by KILL SESSION"),
                 Event::Change { slot, change } => self.changed(slot, change, now),
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),

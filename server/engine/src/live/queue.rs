@@ -50,6 +50,7 @@ pub(crate) enum Event {
     Killed {
         slot: Slot,
     },
+    SessionKilled,
     /// The account may have changed.
     UserChanged,
 }

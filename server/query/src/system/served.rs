@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::names::World;
 
 /// The key of each table.
-const KEYS: [(&str, &[&str]); 17] = [
+const KEYS: &[(&str, &[&str])] = &[
     ("audit_log", &["audit_id"]),
     (
         "columns",
@@ -21,18 +21,21 @@ const KEYS: [(&str, &[&str]); 17] = [
     ("live", &["live_id"]),
     ("live_queries", &["live_id"]),
     ("manifest", &["namespace_id", "table_name", "scope"]),
+    ("metrics", &["sample_id"]),
     ("namespaces", &["namespace_id"]),
     ("schemas", &["table_id", "schema_version"]),
+    ("server_logs", &["log_id"]),
     ("sessions", &["session_id"]),
     ("settings", &["name"]),
     ("stats", &["metric_name"]),
     ("storages", &["storage_id"]),
     ("table_schemas", &["table_id", "schema_version"]),
+    ("table_sizes", &["namespace_id", "table_name"]),
     ("tables", &["table_id"]),
     ("users", &["user_id"]),
 ];
 
-/// Every table of `system`.
+/// Every table of `system` that is the same for all administrators.
 pub(crate) fn tables() -> impl Iterator<Item = ServedTable> {
     TABLES
         .iter()
@@ -81,7 +84,9 @@ mod tests {
     #[test]
     fn every_table_of_system_has_a_key_of_its_own_columns() {
         let served: Vec<ServedTable> = tables().collect();
-        for table in TABLES.iter().filter(|table| table.namespace == SYSTEM) {
+        for table in TABLES.iter().filter(|table| {
+            table.namespace == SYSTEM && !crate::system::PRIVATE.contains(&table.name)
+        }) {
             let found = served.iter().find(|served| served.name == table.name);
             let key = found.unwrap_or_else(|| panic!("{}", table.name)).key;
             for column in key {

@@ -1,8 +1,9 @@
 //! `system.sessions`: open connections. Administrators see all, others their own.
 
+use kalam_engine::Engine;
 use kalam_engine::live::SessionInfo;
 use kalam_link_core::{DataType, Value};
-use kalam_model::Timestamp;
+use kalam_model::{Caller, Timestamp};
 
 use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
 use crate::error::Error;
@@ -24,10 +25,6 @@ pub(super) const TABLE: ServerTable = ServerTable {
 };
 
 fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
-    let caller = world.caller;
-    let sees = |session: &SessionInfo| {
-        caller.role.is_admin() || session.user_id.as_ref() == Some(&caller.user)
-    };
     let row = |session: SessionInfo| {
         vec![
             text(session.session_id),
@@ -39,6 +36,13 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
             time(Timestamp::from_unix_ms(session.last_seen_at_ms)),
         ]
     };
-    let sessions = world.engine.live().sessions();
-    Ok(sessions.into_iter().filter(sees).map(row).collect())
+    Ok(visible(world.engine, world.caller).map(row).collect())
+}
+
+pub(crate) fn visible(engine: &Engine, caller: &Caller) -> impl Iterator<Item = SessionInfo> {
+    engine
+        .live()
+        .sessions()
+        .into_iter()
+        .filter(|session| caller.role.is_admin() || session.user_id.as_ref() == Some(&caller.user))
 }

@@ -74,6 +74,7 @@ impl Db {
                 category: "server".to_owned(),
                 origin: "default".to_owned(),
             }],
+            ..ServerFacts::default()
         };
         let executor = Executor::new(Arc::clone(&engine), limits, facts);
         Self {

@@ -1,0 +1,43 @@
+//! `system.saved_queries` and `system.query_history`: the caller's own, whatever the role.
+
+use kalam_link_core::{DataType, Value};
+use kalam_model::{QueryList, SavedQuery};
+use kalam_store::meta;
+
+use super::{Rows, SYSTEM, ServerTable, text, time};
+use crate::error::Error;
+use crate::names::World;
+
+pub(super) const TABLE: ServerTable = ServerTable {
+    namespace: SYSTEM,
+    name: "saved_queries",
+    columns: &[
+        ("name", DataType::Text),
+        ("query", DataType::Text),
+        ("parameters", DataType::Json),
+        ("saved_at", DataType::DateTime),
+    ],
+    rows: Rows::All(|world| rows(world, QueryList::Saved)),
+};
+
+pub(super) const HISTORY: ServerTable = ServerTable {
+    name: "query_history",
+    rows: Rows::All(|world| rows(world, QueryList::History)),
+    ..TABLE
+};
+
+fn rows(world: &World<'_>, list: QueryList) -> Result<Vec<Vec<Value>>, Error> {
+    let row = |query: SavedQuery| {
+        vec![
+            text(query.name),
+            text(query.text),
+            query.parameters.map_or(Value::Null, Value::Json),
+            time(query.saved_at),
+        ]
+    };
+    Ok(meta::QUERIES
+        .under(&world.snapshot, &(&world.caller.user, list))?
+        .into_iter()
+        .map(row)
+        .collect())
+}

@@ -1,0 +1,33 @@
+//! `system.server_logs`: the newest lines that this run has logged.
+
+use kalam_link_core::{DataType, Value};
+
+use super::{Rows, SYSTEM, ServerTable, natural, number, optional_text, text, time};
+use crate::server_facts::LogLine;
+
+pub(super) const TABLE: ServerTable = ServerTable {
+    namespace: SYSTEM,
+    name: "server_logs",
+    columns: &[
+        ("timestamp", DataType::DateTime),
+        ("level", DataType::Text),
+        ("thread", DataType::Text),
+        ("target", DataType::Text),
+        ("line", DataType::BigInt),
+        ("message", DataType::Text),
+        ("log_id", DataType::BigInt),
+    ],
+    rows: Rows::All(|world| Ok(world.facts.log.map(row))),
+};
+
+fn row(id: u64, line: &LogLine) -> Vec<Value> {
+    vec![
+        time(line.at),
+        text(line.level),
+        optional_text(line.thread.as_ref()),
+        text(line.target),
+        line.line.map_or(Value::Null, number),
+        text(&line.message),
+        natural(id),
+    ]
+}

@@ -1,0 +1,125 @@
+//! `system.table_sizes`: hot and cold rows of each USER and SHARED table, over all slices. Hot rows are counted one by one.
+
+use std::sync::Arc;
+
+use kalam_link_core::{DataType, Value};
+use kalam_model::{SeqRange, TableDef, TableKind};
+use kalam_store::census::{Census, Having};
+use kalam_store::cold::{self, Summary};
+use kalam_store::{Slice, Snapshot};
+
+use super::pages::Open;
+use super::{Rows, SYSTEM, ServerTable, natural, text};
+use crate::error::Error;
+use crate::names::World;
+
+pub(super) const TABLE: ServerTable = ServerTable {
+    namespace: SYSTEM,
+    name: "table_sizes",
+    columns: &[
+        ("namespace_id", DataType::Text),
+        ("table_name", DataType::Text),
+        ("table_type", DataType::Text),
+        ("storage_id", DataType::Text),
+        ("hot_rows", DataType::BigInt),
+        ("hot_bytes", DataType::BigInt),
+        ("cold_rows", DataType::BigInt),
+        ("cold_bytes", DataType::BigInt),
+        ("segments", DataType::BigInt),
+    ],
+    rows: Rows::Pages(open),
+};
+
+fn open(world: &World<'_>) -> Open {
+    let snapshot = world.snapshot.clone();
+    let tables: Vec<_> = world
+        .catalog
+        .tables()
+        .map(|table| Arc::clone(&table.def))
+        .filter(|table| table.kind != TableKind::Stream)
+        .collect();
+    Arc::new(move || {
+        let snapshot = snapshot.clone();
+        Box::new(tables.clone().into_iter().flat_map(move |table| {
+            let (snapshot, mut count) = (snapshot.clone(), Count::new(table));
+            std::iter::from_fn(move || count.step(&snapshot).transpose())
+        }))
+    })
+}
+
+/// The count of one table, in steps between which a statement can end.
+struct Count {
+    table: Arc<TableDef>,
+    hot: Census,
+    cold: Census,
+    sizes: Option<Sizes>,
+}
+
+#[derive(Default)]
+struct Sizes {
+    hot_rows: u64,
+    hot_bytes: u64,
+    cold_rows: u64,
+    cold_bytes: u64,
+    segments: u64,
+}
+
+impl Count {
+    fn new(table: Arc<TableDef>) -> Self {
+        Self {
+            hot: Census::new(table.number, Having::HotRows),
+            cold: Census::new(table.number, Having::Segments),
+            sizes: Some(Sizes::default()),
+            table,
+        }
+    }
+
+    /// No rows while slices are left, then the table's row, then `None`.
+    fn step(&mut self, snapshot: &Snapshot) -> Result<Option<Vec<Vec<Value>>>, Error> {
+        let Some(mut sizes) = self.sizes.take() else {
+            return Ok(None);
+        };
+        let table = &self.table;
+        let (hot, cold) = (
+            self.hot.next_page(snapshot)?,
+            self.cold.next_page(snapshot)?,
+        );
+        if hot.is_empty() && cold.is_empty() {
+            let names = [
+                table.id.namespace.as_str(),
+                &table.id.name,
+                table.kind.as_str(),
+                &table.options.storage_id,
+            ]
+            .map(text);
+            let numbers = [
+                sizes.hot_rows,
+                sizes.hot_bytes,
+                sizes.cold_rows,
+                sizes.cold_bytes,
+                sizes.segments,
+            ]
+            .map(natural);
+            return Ok(Some(vec![names.into_iter().chain(numbers).collect()]));
+        }
+        for found in hot {
+            if let Some(hot) = cold::hot_rows(
+                snapshot,
+                &Slice::new(table.number, &found.scope),
+                SeqRange::ALL,
+                |_| false,
+            )? {
+                sizes.hot_rows += hot.rows;
+                sizes.hot_bytes += hot.bytes;
+            }
+        }
+        for found in cold {
+            let summary = Summary::of(snapshot, &Slice::new(table.number, &found.scope))?;
+            sizes.cold_rows += summary.live_rows;
+            sizes.cold_bytes += summary.bytes;
+            sizes.segments += summary.segments.len() as u64;
+        }
+        self.sizes = Some(sizes);
+        Ok(Some(Vec::new()))
+    }
+}

@@ -1,0 +1,69 @@
+//! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY.
+
+use crate::error::Error;
+use crate::input::Input;
+use crate::statement::IfExists;
+
+const NAME_CHARS_MAX: usize = 200;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum SavedQueryStatement {
+    /// Into the history if it has no name.
+    Save {
+        name: Option<String>,
+        text: String,
+        parameters: Option<String>,
+    },
+    Drop {
+        name: String,
+        if_exists: IfExists,
+    },
+    ClearHistory,
+}
+
+/// `None` if the statement is of another kind.
+pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<SavedQueryStatement>, Error> {
+    Ok(Some(if input.eat("SAVE QUERY") {
+        let name = if input.eat("TO HISTORY") {
+            None
+        } else {
+            Some(name(input)?)
+        };
+        input.expect("AS")?;
+        SavedQueryStatement::Save {
+            name,
+            text: input.string("the text of the query")?,
+            parameters: input
+                .eat("PARAMETERS")
+                .then(|| parameters(input))
+                .transpose()?,
+        }
+    } else if input.eat("DROP SAVED QUERY") {
+        SavedQueryStatement::Drop {
+            if_exists: input.if_exists(),
+            name: name(input)?,
+        }
+    } else if input.eat("CLEAR QUERY HISTORY") {
+        SavedQueryStatement::ClearHistory
+    } else {
+        return Ok(None);
+    }))
+}
+
+fn name(input: &mut Input<'_>) -> Result<String, Error> {
+    let name = input.string("the name of a query")?;
+    if name.trim().is_empty() || name.chars().count() > NAME_CHARS_MAX {
+        return Err(Error::invalid(format!(
+            "the name of a query has 1 to {NAME_CHARS_MAX} characters"
+        )));
+    }
+    Ok(name)
+}
+
+fn parameters(input: &mut Input<'_>) -> Result<String, Error> {
+    let text = input.string("a JSON array")?;
+    match serde_json::from_str(&text) {
+        Ok(serde_json::Value::Array(_)) => Ok(text),
+        _ => Err(Error::invalid("PARAMETERS is not a JSON array")),
+    }
+}

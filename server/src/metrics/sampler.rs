@@ -1,0 +1,65 @@
+//! Fills `system.metrics`, so that the last hour can be looked at without a Prometheus.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use kalam_engine::Engine;
+use kalam_model::Timestamp;
+use kalam_query::{MetricsSample, Recent};
+
+use super::{Metrics, resident_bytes};
+
+pub(crate) struct Sampler {
+    samples: Recent<MetricsSample>,
+    database: PathBuf,
+    sampled_at: Instant,
+    rows_written: u64,
+}
+
+impl Sampler {
+    pub(crate) fn new(samples: Recent<MetricsSample>, database: PathBuf) -> Self {
+        Self {
+            samples,
+            database,
+            sampled_at: Instant::now(),
+            rows_written: 0,
+        }
+    }
+
+    pub(crate) fn sample(&mut self, metrics: &Metrics, engine: &Engine) {
+        // The first sample follows the start at once.
+        let seconds = std::mem::replace(&mut self.sampled_at, Instant::now())
+            .elapsed()
+            .as_secs_f64()
+            .max(1.0);
+        let written_before = std::mem::replace(&mut self.rows_written, engine.rows_written());
+        let mut latencies = metrics.latencies_us.lock();
+        let requests = latencies.len();
+        let latency_ms = [0.5, 0.95, 0.99].map(|quantile| {
+            (requests > 0).then(|| latencies.value_at_quantile(quantile) as f64 / 1_000.0)
+        });
+        latencies.reset();
+        drop(latencies);
+        self.samples.push(MetricsSample {
+            at: Timestamp::now(),
+            writes_per_second: (self.rows_written - written_before) as f64 / seconds,
+            requests_per_second: requests as f64 / seconds,
+            latency_ms,
+            subscriptions: engine.live().subscriptions(),
+            sockets: engine.live().connections(),
+            memory_bytes: resident_bytes(),
+            disk_bytes: folder_bytes(&self.database),
+        });
+    }
+}
+
+/// Files that go meanwhile do not count.
+fn folder_bytes(folder: &Path) -> Option<u64> {
+    Some(
+        folder
+            .read_dir()
+            .ok()?
+            .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
+            .sum(),
+    )
+}
