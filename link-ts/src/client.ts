@@ -1,6 +1,6 @@
 import { type AuthKind, type AuthProvider, TokenSource } from "./auth.js";
 import { Connection } from "./connection.js";
-import { enclosable, loadCore, refreshAt } from "./core.js";
+import { enclosable, loadCore, refreshAt, statementBounds } from "./core.js";
 import { KalamError, uncaught } from "./errors.js";
 import { asChanges } from "./follow.js";
 import type { SocketConstructor } from "./host.js";
@@ -202,6 +202,15 @@ export class KalamClient {
       rows: <T = Row>(statement = statements.length - 1) =>
         rows<T>(statement + 1),
     };
+  }
+
+  /** Where each statement of a text begins and ends, as the server will split it. Nothing is sent. */
+  async splitStatements(sql: string): Promise<{ from: number; to: number }[]> {
+    await loadCore(this.#platform.loadModule);
+    const bounds = [...statementBounds(sql)];
+    return bounds.flatMap((from, at) =>
+      at % 2 ? [] : { from, to: bounds[at + 1] as number },
+    );
   }
 
   /** The first row of a query, if there is one. */

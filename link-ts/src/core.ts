@@ -5,6 +5,7 @@ import {
   Link,
   refreshAt,
   renumbered,
+  statementBounds,
   websocketUrl,
   withNamespace,
 } from "../wasm/kalam_link_wasm.js";
@@ -13,7 +14,15 @@ import type { Envelope } from "./http.js";
 import type { BatchControl, Field, LiveStatus, Row } from "./types.js";
 import type { Column } from "./values.js";
 
-export { enclosable, Link, refreshAt, renumbered, websocketUrl, withNamespace };
+export {
+  enclosable,
+  Link,
+  refreshAt,
+  renumbered,
+  statementBounds,
+  websocketUrl,
+  withNamespace,
+};
 
 /** How a platform gets the module. */
 export type LoadModule = () => Promise<WebAssembly.Module>;

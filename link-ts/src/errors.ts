@@ -1,3 +1,5 @@
+import type { StatementResult } from "./types.js";
+
 /**
  * Why something failed: the server's code, or one of the client's own.
  *
@@ -13,6 +15,7 @@ export interface KalamErrorInit {
   hint?: string | undefined;
   details?: string | undefined;
   status?: number | undefined;
+  results?: StatementResult[] | undefined;
   cause?: unknown;
 }
 
@@ -53,6 +56,8 @@ export class KalamError extends Error {
   readonly details: string | undefined;
   /** Of the HTTP answer, if there was one. */
   readonly status: number | undefined;
+  /** Of the statements that succeeded before the one that failed. */
+  readonly results: StatementResult[];
 
   constructor(init: KalamErrorInit) {
     super(init.message, { cause: init.cause });
@@ -64,6 +69,7 @@ export class KalamError extends Error {
     this.hint = init.hint ?? undefined;
     this.details = init.details ?? undefined;
     this.status = init.status;
+    this.results = init.results ?? [];
   }
 }
 

@@ -16,7 +16,9 @@ export interface Envelope {
   };
 }
 
-interface LoginAnswer {
+export interface LoginAnswer {
+  user: { id: string; role: string };
+  expires_at: string;
   access_token: string;
   refresh_token: string;
 }
@@ -87,7 +89,7 @@ export class Http {
     if (envelope?.status === "success" && envelope.results)
       return { ...envelope, text: answer.text } as Envelope;
     if (envelope?.status === "error" && envelope.error)
-      throw toError(envelope.error, answer.status);
+      throw toError(envelope.error, answer.status, envelope.results);
     throw refusal(answer);
   }
 
@@ -100,7 +102,17 @@ export class Http {
     });
   }
 
-  async refresh(token: string): Promise<LoginAnswer> {
+  async logout(token?: string): Promise<void> {
+    const answer = await this.#post({
+      path: "/v1/api/auth/logout",
+      token,
+      mayRepeat: isUnsent,
+    });
+    if (answer.status !== 200) throw refusal(answer);
+  }
+
+  /** Without a token, the browser sends its cookie. */
+  async refresh(token?: string): Promise<LoginAnswer> {
     return this.#signIn({
       path: "/v1/api/auth/refresh",
       token,
@@ -194,12 +206,14 @@ function isUnsent(error: unknown): boolean {
 export function toError(
   error: NonNullable<Envelope["error"]>,
   status?: number,
+  results?: StatementResult[],
 ): KalamError {
   return new KalamError({
     code: error.code,
     message: error.message,
     hint: error.hint,
     details: error.details ?? undefined,
+    results,
     status,
   });
 }

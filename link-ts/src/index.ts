@@ -1,4 +1,5 @@
 export { Auth, type AuthKind, type AuthProvider } from "./auth.js";
+export { BrowserSession, type SessionState } from "./browser-session.js";
 export type { ClientOptions, KalamClient } from "./client.js";
 export { KalamError, type KalamErrorInit } from "./errors.js";
 export type { SocketConstructor } from "./host.js";

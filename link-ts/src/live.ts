@@ -1,6 +1,6 @@
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
-import type { LiveStatus, Row } from "./types.js";
+import type { Field, LiveStatus, Row } from "./types.js";
 import { exactEvent, RowReader, type ValueOptions } from "./values.js";
 
 /**
@@ -74,6 +74,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   #edits: LiveEdit<T>[] = [];
   #reader: RowReader | undefined;
   #rows: T[] = [];
+  #schema: readonly Field[] = [];
   /** What was handed out last; void after an edit. */
   #snapshot: readonly T[] | undefined;
   /** As the core said last. */
@@ -101,6 +102,11 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   /** `live` once the rows are complete; `catching_up` and `offline` mean complete up to a moment in the past. */
   get status(): LiveStatus {
     return this.#error ? "failed" : this.#status;
+  }
+
+  /** The selected columns; none before the server has answered. */
+  get schema(): readonly Field[] {
+    return this.#schema;
   }
 
   /** Why the status is `failed`. */
@@ -199,6 +205,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     const event = exactEvent(parsed, json, this.#reader);
     switch (event.type) {
       case "subscription_ack":
+        this.#schema = event.schema;
         this.#reader = new RowReader(
           [...event.schema, ...event.others],
           this.#owner.values,

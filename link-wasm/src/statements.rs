@@ -26,3 +26,23 @@ pub fn with_namespace(mut text: String, prefix: &str) -> String {
     }
     text
 }
+
+/// Where each statement begins and ends, counted as JavaScript counts.
+#[wasm_bindgen(js_name = statementBounds)]
+#[must_use]
+pub fn statement_bounds(text: &str) -> Vec<usize> {
+    let (mut bounds, mut byte, mut unit) = (Vec::new(), 0, 0);
+    for piece in statements::split(text) {
+        for next in [piece.start, piece.start + piece.text.len()] {
+            unit += text
+                .get(byte..next)
+                .unwrap_or_default()
+                .chars()
+                .map(char::len_utf16)
+                .sum::<usize>();
+            byte = next;
+            bounds.push(unit);
+        }
+    }
+    bounds
+}

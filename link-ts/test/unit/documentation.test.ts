@@ -59,7 +59,7 @@ function moduleOf(examples: Example[]): string {
     import { useState, type ReactNode } from "react";
     import { createCollection } from "@tanstack/db";
     import * as link from "./src/entry/browser.js";
-    import { Auth, createClient, KalamError } from "./src/entry/browser.js";
+    import { Auth, createClient, BrowserSession, KalamError } from "./src/entry/browser.js";
     import type { ${names(entries[0] as string).join(", ")} } from "./src/entry/browser.js";
     import { KalamProvider, useKalam, useLiveQuery, useQuery, type LiveQueryState, type QueryState, useLiveList, type LiveListOptions, type LiveListState, type LiveQueryOptions } from "./src/react.js";
     import { kalamCollectionOptions, type KalamCollectionConfig, type RowKey } from "./src/tanstack-db.js";
@@ -90,7 +90,7 @@ function names(entry: string): string[] {
   const module = checker.getSymbolAtLocation(
     program.getSourceFile(entry) as ts.Node,
   ) as ts.Symbol;
-  const values = ["Auth", "createClient", "KalamError"];
+  const values = ["Auth", "BrowserSession", "createClient", "KalamError"];
   return checker
     .getExportsOfModule(module)
     .map(({ name }) => name)
