@@ -1,9 +1,18 @@
 # The image of KalamDB: docs/getting-started/install.md says how to run it.
 
+FROM docker.io/library/rust:1.95.0-slim-bookworm AS ui
+RUN apt-get update && apt-get install -y --no-install-recommends make
+WORKDIR /source
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    --mount=type=cache,target=/target \
+    CARGO_TARGET_DIR=/target make ui
+
 FROM docker.io/library/rust:1.95.0-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends g++ libclang-dev
 WORKDIR /source
 COPY . .
+COPY --from=ui /source/ui/dist ui/dist
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target packaging/build.sh /programs

@@ -9,20 +9,29 @@ export INSTA_WORKSPACE_ROOT := $(CURDIR)
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
 WASM := wasm32-unknown-unknown
 
-.PHONY: setup setup-rust setup-js run shell chat test test-rust test-wasm test-js check check-rust check-js release dist
+.PHONY: setup setup-rust setup-js setup-ui ui run shell chat test test-rust test-wasm test-js check check-rust check-js release dist
 
 setup: setup-rust setup-js
 
-setup-rust setup-js: setup-%:
+setup-rust setup-js setup-ui: setup-%:
 	@scripts/setup.sh $*
+
+# The Admin UI, which the server compiles in. It is built only when its sources change, since the server follows it.
+UI_SOURCES := package-lock.json ui/index.html ui/vite.config.ts $(shell find ui/src link-ts/src link-wasm/src link-core/src)
+
+ui: ui/dist/index.html.gz
+
+ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
+	npm run --silent --workspace kalam-link build
+	npm run --silent --workspace ui build
 
 # Development profile. With all members and their examples, Cargo chooses the features of dependencies as it does for
 # `make test`, so that both use the same compiled ones.
 run: export KALAMDB_DATA_DIR ?= $(CURDIR)/data
-run: setup-rust
+run: setup-rust ui
 	cargo build --locked --workspace --bins --examples
 	@echo "KalamDB keeps its data in $(KALAMDB_DATA_DIR); root's first password is in $(KALAMDB_DATA_DIR)/root-credential."
-	@echo "It answers at http://$${KALAMDB_SERVER_HOST:-127.0.0.1}:$${KALAMDB_SERVER_PORT:-8080} once it says so; make shell opens a prompt there. Ctrl-C stops it."
+	@echo "It answers at http://$${KALAMDB_SERVER_HOST:-127.0.0.1}:$${KALAMDB_SERVER_PORT:-8080} once it says so, with the Admin UI at /ui; make shell opens a prompt there. Ctrl-C stops it."
 	@exec "$(CARGO_TARGET_DIR)/debug/kalamdb-server"
 
 # A prompt at the server of this machine, or whatever ARGS say: `make shell ARGS="--url https://…"`.
@@ -37,7 +46,7 @@ chat: setup-rust setup-js
 
 test: test-rust test-wasm test-js
 
-test-rust: setup-rust
+test-rust: setup-rust ui
 	cargo $(CARGO_TEST) --workspace --locked
 
 # The client core must compile for browsers, without a runtime in its dependency tree, and do there what it does here.
@@ -51,11 +60,12 @@ test-wasm: setup-rust setup-js
 	CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUNNER=wasm-bindgen-test-runner cargo test --locked \
 		--package kalam-link-core --package kalam-link-wasm --lib --tests --target $(WASM)
 
-# The npm package against the server of `make run`, in Node and in Chromium.
-test-js: setup-rust setup-js
+# The npm package and the Admin UI against the server of `make run`, in Node and in Chromium.
+test-js: setup-rust setup-js ui
 	cargo build --quiet --locked --workspace --bins --examples
 	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace kalam-link test
+	npm run --silent --workspace ui test
 
 check: check-rust check-js
 
@@ -69,13 +79,14 @@ check-js: setup-rust setup-js
 	npm run --silent lint
 	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace kalam-link check
+	npm run --silent --workspace ui check
 
 # Binaries that leave this machine have RocksDB inside, and no path to the one of `setup`: RUSTFLAGS, even empty, replaces it.
-release: setup-rust
+release: setup-rust ui
 	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli
 	@echo "built $(CARGO_TARGET_DIR)/release/kalamdb-server and $(CARGO_TARGET_DIR)/release/kalam"
 
 # What is given to others: optimised as a whole, without symbols.
-dist: setup-rust
+dist: setup-rust ui
 	packaging/build.sh dist/programs
 	@echo "built dist/programs/kalamdb-server and dist/programs/kalam"

@@ -5,6 +5,7 @@ set -eu
 mkdir -p "${1:?usage: packaging/build.sh FOLDER}"
 programs=$(cd "$1" && pwd)
 cd "$(dirname "$0")/.."
+[ -f ui/dist/index.html.gz ] || { echo "the Admin UI is not built: run make ui" >&2 && exit 1; }
 
 # RocksDB goes inside. RUSTFLAGS, even empty, replaces the path to the library that scripts/setup.sh may have found.
 export ROCKSDB_COMPILE=1 RUSTFLAGS="${RUSTFLAGS:-}" CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}"
@@ -22,3 +23,5 @@ echo "$crates" | grep -v -e '^kalam-' -e '(\*)$' -e '^$' | sort -u | while read 
     find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}" -maxdepth 4 -type f \
         \( -iname 'licen[cs]e*' -o -iname 'notice*' \) -exec cat {} +
 done | gzip -9n >"$programs/THIRD-PARTY-LICENSES.gz"
+
+cat ui/dist/assets/licenses.txt.gz >>"$programs/THIRD-PARTY-LICENSES.gz"

@@ -4,6 +4,7 @@
 #   scripts/setup.sh        everything
 #   scripts/setup.sh rust   what the server and its tests need
 #   scripts/setup.sh js     what the npm packages need
+#   scripts/setup.sh ui     what builds the Admin UI: the same without a browser
 #   scripts/setup.sh wasm   only what compiles the core of kalam-link; installs no package of the system
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -44,9 +45,11 @@ missing_packages() {
         # Makes system calls fail in tests of durability.
         has strace || echo strace
     fi
-    if wants js; then
+    if wants js || wants ui; then
         has node || echo nodejs
         has npm || echo npm
+    fi
+    if wants js; then
         # Tests in a real browser, and what drives it for those of the core.
         local browser=chromium driver=chromium-driver
         on_ubuntu && browser=chromium-browser driver=chromium-chromedriver
@@ -214,6 +217,10 @@ fi
 
 if wants js; then
     has_localhost || name_localhost
+fi
+
+if wants js || wants ui; then
+    need_toolchain
     [ "$(node_major)" -ge "$NODE_MAJOR" ] || install_node
     has_npm_packages || install_npm_packages
     has_bindgen || install_bindgen

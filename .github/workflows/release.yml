@@ -66,8 +66,18 @@ jobs:
       - uses: actions/upload-artifact@v4
         with: { name: "image-${{ matrix.processor }}", path: dist/image-*.tar }
 
-  macos:
+  ui:
     needs: version
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: make ui
+      - uses: actions/upload-artifact@v4
+        with: { name: ui, path: ui/dist }
+
+  macos:
+    needs: ui
     strategy:
       matrix:
         include:
@@ -78,6 +88,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install
+      - uses: actions/download-artifact@v4
+        with: { name: ui, path: ui/dist }
       - run: packaging/build.sh dist/programs
       - run: packaging/archive.sh dist/programs macos-${{ matrix.processor }} dist/files
       - run: packaging/test-packed.sh archive dist/files

@@ -1,0 +1,84 @@
+import { QueryClient, QueryClientProvider } from "@tanstack/react-query";
+import { createClient } from "kalam-link";
+import {
+  type ReactNode,
+  useEffect,
+  useMemo,
+  useState,
+  useSyncExternalStore,
+} from "react";
+import { Router } from "wouter";
+import { SignInAgain, SignInPage } from "~/features/sign-in/sign-in";
+import {
+  type Connection,
+  ConnectionContext,
+  ROLES,
+  type Role,
+  session,
+} from "~/lib/connection";
+import { Layout } from "./layout";
+
+export function App(): ReactNode {
+  const state = useSyncExternalStore(session.onChange, () => session.state);
+  if (state.kind === "signed_out") return <SignInPage />;
+  return (
+    <>
+      <Connected key={state.user} user={state.user} role={state.role} />
+      {state.kind === "ended" && <SignInAgain user={state.user} />}
+    </>
+  );
+}
+
+/** Each user has a client and a cache of their own. */
+function Connected({ user, role }: { user: string; role: string }): ReactNode {
+  const [client] = useState(() =>
+    createClient({
+      url: location.origin,
+      auth: session.authOf(user),
+      bigint: "string",
+      timestamps: "string",
+      reconnect: { delayMaxMs: 3_000 },
+    }),
+  );
+  // A browser without a network still reaches a server on its own machine.
+  const [cache] = useState(
+    () =>
+      new QueryClient({
+        defaultOptions: {
+          queries: { retry: false, networkMode: "always" },
+          mutations: { networkMode: "always" },
+        },
+      }),
+  );
+  const [isOffline, setOffline] = useState(false);
+  useEffect(() => {
+    client.onDisconnect(() => setOffline(true));
+    client.onConnect(() => {
+      setOffline(false);
+      cache.invalidateQueries({
+        predicate: ({ state }) => state.status === "error",
+      });
+    });
+    client.connect().catch(() => setOffline(true));
+    return () => void client.disconnect();
+  }, [client, cache]);
+  const connection = useMemo(
+    (): Connection => ({
+      client,
+      user,
+      role,
+      isAtLeast: (needed) =>
+        ROLES.indexOf(role as Role) >= ROLES.indexOf(needed),
+    }),
+    [client, user, role],
+  );
+  return (
+    <ConnectionContext value={connection}>
+      <QueryClientProvider client={cache}>
+        <Router base="/ui">
+          <Layout isOffline={isOffline} />
+        </Router>
+      </QueryClientProvider>
+    </ConnectionContext>
+  );
+}

@@ -1,0 +1,24 @@
+import { Component, type ReactNode, Suspense } from "react";
+import { Button } from "~/components/button";
+import { ErrorBox } from "~/components/states";
+
+/** Around code that is fetched late, which fails while the server is away and after it was upgraded. */
+export class Boundary extends Component<
+  { fallback?: ReactNode; children: ReactNode },
+  { error?: Error }
+> {
+  state: { error?: Error } = {};
+
+  static getDerivedStateFromError(error: Error): { error: Error } {
+    return { error };
+  }
+
+  render(): ReactNode {
+    if (!this.state.error) return <Suspense {...this.props} />;
+    return (
+      <ErrorBox error={this.state.error}>
+        <Button onClick={() => location.reload()}>Reload the page</Button>
+      </ErrorBox>
+    );
+  }
+}

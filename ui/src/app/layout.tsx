@@ -1,0 +1,144 @@
+import { Compass, LogOut, Menu, Search, SunMoon, X } from "lucide-react";
+import { lazy, type ReactNode, useEffect, useState } from "react";
+import { Link, Redirect, useLocation } from "wouter";
+import { Button } from "~/components/button";
+import logo from "~/components/logo.svg";
+import { Empty, Loading } from "~/components/states";
+import { shortcutText, useCommands } from "~/lib/commands";
+import { session, useConnection } from "~/lib/connection";
+import { notice, notify } from "~/lib/notices";
+import { useStore } from "~/lib/store";
+import { toggleTheme } from "~/lib/theme";
+import { Boundary } from "./boundary";
+import { type Screen, useScreens } from "./screens";
+
+const Palette = lazy(async () => ({
+  default: (await import("./palette")).Palette,
+}));
+
+export function Layout({ isOffline }: { isOffline: boolean }): ReactNode {
+  const [path] = useLocation();
+  const screen = useScreens().find((screen) =>
+    `${path}/`.startsWith(`${screen.path}/`),
+  );
+  const [hasPalette, setPalette] = useState(false);
+  useEffect(() => {
+    document.title = screen ? `${screen.name} · KalamDB` : "KalamDB";
+  }, [screen]);
+  if (path === "/") return <Redirect to="/sql" replace />;
+  return (
+    <div className="app">
+      <a className="button skip" href="#content">
+        Skip to content
+      </a>
+      <Sidebar current={screen} onPalette={() => setPalette(true)} />
+      <main id="content" tabIndex={-1}>
+        {isOffline && (
+          <output className="banner">
+            The connection to the server is lost. Reconnecting… What you type is
+            kept.
+          </output>
+        )}
+        <Boundary key={screen?.path} fallback={<Loading />}>
+          {screen ? (
+            <screen.Page />
+          ) : (
+            <Empty icon={Compass} title="No such screen for your role">
+              Choose one from the menu, or sign in as a dba.
+            </Empty>
+          )}
+        </Boundary>
+        {hasPalette && (
+          <Boundary>
+            <Palette onClose={() => setPalette(false)} />
+          </Boundary>
+        )}
+        <Notice />
+      </main>
+    </div>
+  );
+}
+
+function Sidebar({
+  current,
+  onPalette,
+}: {
+  current?: Screen;
+  onPalette: () => void;
+}): ReactNode {
+  const { user, role } = useConnection();
+  const screens = useScreens();
+  const [isOpen, setOpen] = useState(false);
+  const signOut = () => session.signOut().catch(notify);
+  useCommands([
+    { name: "Command palette", keys: "K", run: onPalette },
+    { name: "Switch dark and light", run: toggleTheme },
+    { name: "Sign out", run: signOut },
+  ]);
+  return (
+    <header className="sidebar" data-open={isOpen}>
+      <div className="brand">
+        <img src={logo} alt="" />
+        KalamDB
+        <Button
+          look="quiet"
+          icon={Menu}
+          label="Menu"
+          aria-expanded={isOpen}
+          onClick={() => setOpen(!isOpen)}
+        />
+      </div>
+      <Button icon={Search} onClick={onPalette}>
+        Search<kbd>{shortcutText("K")}</kbd>
+      </Button>
+      <nav aria-label="Screens">
+        {screens.map((screen) => (
+          <Link
+            key={screen.path}
+            className="item"
+            href={screen.path}
+            aria-current={screen === current ? "page" : undefined}
+            onClick={() => setOpen(false)}
+          >
+            <screen.icon aria-hidden />
+            {screen.name}
+          </Link>
+        ))}
+      </nav>
+      <div className="account">
+        <p>
+          <strong className="cut">{user}</strong>
+          <small>{role}</small>
+        </p>
+        <Button
+          look="quiet"
+          icon={SunMoon}
+          label="Switch dark and light"
+          onClick={toggleTheme}
+        />
+        <Button look="quiet" icon={LogOut} label="Sign out" onClick={signOut} />
+      </div>
+    </header>
+  );
+}
+
+function Notice(): ReactNode {
+  const shown = useStore(notice);
+  return (
+    <div aria-live="polite">
+      {shown && (
+        <div className="notice" data-error={shown.isError}>
+          {shown.text}
+          {shown.isError && (
+            <Button
+              look="quiet"
+              icon={X}
+              label="Dismiss"
+              onClick={() => notice.set(undefined)}
+            />
+          )}
+        </div>
+      )}
+    </div>
+  );
+}

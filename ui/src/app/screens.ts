@@ -1,0 +1,119 @@
+// Every screen. Its code is fetched when it is first opened.
+import {
+  Braces,
+  Cable,
+  ChartLine,
+  HardDrive,
+  type LucideIcon,
+  Radio,
+  ScrollText,
+  Settings2,
+  SquareTerminal,
+  Table2,
+  Users,
+} from "lucide-react";
+import { type ComponentType, lazy } from "react";
+import { type Role, useConnection } from "~/lib/connection";
+
+export interface Screen {
+  path: string;
+  name: string;
+  icon: LucideIcon;
+  role: Role;
+  Page: ComponentType;
+}
+
+function screen(
+  path: string,
+  name: string,
+  icon: LucideIcon,
+  role: Role,
+  load: () => Promise<{ Page: ComponentType }>,
+): Screen {
+  return {
+    path,
+    name,
+    icon,
+    role,
+    Page: lazy(async () => ({ default: (await load()).Page })),
+  };
+}
+
+const SCREENS = [
+  screen(
+    "/sql",
+    "SQL Studio",
+    SquareTerminal,
+    "user",
+    () => import("~/features/studio/studio-page"),
+  ),
+  screen(
+    "/live",
+    "Live",
+    Radio,
+    "user",
+    () => import("~/features/live/live-page"),
+  ),
+  screen(
+    "/data",
+    "Data",
+    Table2,
+    "user",
+    () => import("~/features/data/data-page"),
+  ),
+  screen(
+    "/users",
+    "Users",
+    Users,
+    "dba",
+    () => import("~/features/users/users-page"),
+  ),
+  screen(
+    "/sessions",
+    "Sessions",
+    Cable,
+    "user",
+    () => import("~/features/sessions/sessions-page"),
+  ),
+  screen(
+    "/logs",
+    "Logs",
+    ScrollText,
+    "dba",
+    () => import("~/features/logs/logs-page"),
+  ),
+  screen(
+    "/storage",
+    "Storage",
+    HardDrive,
+    "dba",
+    () => import("~/features/storage/storage-page"),
+  ),
+  screen(
+    "/metrics",
+    "Metrics",
+    ChartLine,
+    "dba",
+    () => import("~/features/metrics/metrics-page"),
+  ),
+  screen(
+    "/settings",
+    "Settings",
+    Settings2,
+    "dba",
+    () => import("~/features/settings/settings-page"),
+  ),
+  screen(
+    "/api",
+    "API",
+    Braces,
+    "user",
+    () => import("~/features/api/api-page"),
+  ),
+];
+
+/** Those of the user's role. */
+export function useScreens(): Screen[] {
+  const { isAtLeast } = useConnection();
+  return SCREENS.filter(({ role }) => isAtLeast(role));
+}

@@ -1,0 +1,23 @@
+import type { ReactNode } from "react";
+
+/** What may scroll has to be reachable by keyboard. */
+export function Scrolling({
+  label,
+  className,
+  children,
+}: {
+  label: string;
+  className: string;
+  children: ReactNode;
+}): ReactNode {
+  return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: arrow keys scroll it.
+    <section className={className} aria-label={label} tabIndex={0}>
+      {children}
+    </section>
+  );
+}
+
+export function Code(props: { label: string; children: string }): ReactNode {
+  return <Scrolling className="code" {...props} />;
+}

@@ -1,0 +1,98 @@
+import type { Field } from "kalam-link";
+import { ArrowDown, ArrowUp, KeyRound } from "lucide-react";
+import type { ReactNode } from "react";
+import { cellText, type RowSet, typeName } from "~/lib/cells";
+
+export interface Sorting {
+  order: { column: string; direction: "ascending" | "descending" } | null;
+  onSort: (column: string) => void;
+}
+
+const CHAR_PX = 7.6;
+const WIDTH_PX = { min: 80, max: 440 };
+const SAMPLED_ROWS = 50;
+
+/** Wide enough for the heading, and for the first and last rows. */
+export function fittingWidths({ fields, rows }: RowSet): number[] {
+  const sample = [...rows.slice(0, SAMPLED_ROWS), ...rows.slice(-SAMPLED_ROWS)];
+  return fields.map(({ name, data_type }, index) => {
+    const chars = Math.max(
+      name.length + typeName(data_type).length + 5,
+      ...sample.map((cells) => cellText(cells[index], data_type)?.length ?? 0),
+    );
+    return Math.round(
+      Math.min(Math.max(chars * CHAR_PX + 26, WIDTH_PX.min), WIDTH_PX.max),
+    );
+  });
+}
+
+export function GridHeader({
+  fields,
+  sorting,
+  onResize,
+}: {
+  fields: readonly Field[];
+  sorting?: Sorting;
+  onResize: (name: string, width: number) => void;
+}): ReactNode {
+  return (
+    <thead>
+      <tr aria-rowindex={1}>
+        <th scope="col" className="gutter">
+          <span className="unseen">Row</span>
+        </th>
+        {fields.map(({ name, index, data_type, flags }) => {
+          const direction =
+            sorting?.order?.column === name
+              ? sorting.order.direction
+              : undefined;
+          const Arrow = direction === "ascending" ? ArrowUp : ArrowDown;
+          const heading = (
+            <>
+              {flags?.includes("pk") && <KeyRound aria-hidden />}
+              {name} <small>{typeName(data_type).toLowerCase()}</small>
+              {direction && <Arrow aria-hidden />}
+            </>
+          );
+          return (
+            <th key={index} scope="col" aria-sort={direction}>
+              {sorting ? (
+                <button
+                  type="button"
+                  title={`Sort by ${name}`}
+                  onClick={() => sorting.onSort(name)}
+                >
+                  {heading}
+                </button>
+              ) : (
+                <span>{heading}</span>
+              )}
+              <i
+                onPointerDown={(event) =>
+                  event.currentTarget.setPointerCapture(event.pointerId)
+                }
+                onPointerMove={({
+                  currentTarget: handle,
+                  pointerId,
+                  clientX,
+                }) => {
+                  if (handle.hasPointerCapture(pointerId))
+                    onResize(
+                      name,
+                      Math.max(
+                        WIDTH_PX.min,
+                        clientX -
+                          (
+                            handle.parentElement as HTMLElement
+                          ).getBoundingClientRect().left,
+                      ),
+                    );
+                }}
+              />
+            </th>
+          );
+        })}
+      </tr>
+    </thead>
+  );
+}

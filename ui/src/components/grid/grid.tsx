@@ -1,0 +1,193 @@
+// biome-ignore-all lint/a11y/noNoninteractiveElementToInteractiveRole: a table with a cursor is ARIA's grid.
+import type { DataType } from "kalam-link";
+import {
+  type CSSProperties,
+  type KeyboardEvent,
+  type ReactNode,
+  useId,
+  useMemo,
+  useRef,
+  useState,
+} from "react";
+import { type Cells, cellText, type RowSet, typeName } from "~/lib/cells";
+import { copy } from "~/lib/notices";
+import { isNumberType } from "~/lib/sql-text";
+import { useDialog } from "../use-dialog";
+import { CellViewer } from "./cell-viewer";
+import { type Cursor, moved, within } from "./cursor";
+import { fittingWidths, GridHeader, type Sorting } from "./grid-header";
+import { useRowWindow } from "./row-window";
+import "./grid.css";
+
+/** The cell viewer has the rest. */
+const SHOWN_CHARS_MAX = 300;
+
+export interface Editing {
+  isSelected: (cells: Cells) => boolean;
+  onSelect: (cells: Cells) => void;
+  onDelete: (cells: Cells) => void;
+  /** False if the cell cannot be changed. */
+  onEdit: (cells: Cells, column: number) => boolean;
+  /** What stands in a cell while it is edited. */
+  editorOf: (cells: Cells, column: number) => ReactNode;
+}
+
+interface Props {
+  label: string;
+  set: RowSet;
+  /** Rows on pages before this one. */
+  rowsBefore?: number;
+  sorting?: Sorting;
+  editing?: Editing;
+  /** A row lights up once for each `id`. */
+  flashOf?: (cells: Cells) => { id: number; kind: string } | undefined;
+}
+
+/** Any number of rows: only those in view are in the document. */
+export function Grid({
+  label,
+  set,
+  rowsBefore = 0,
+  sorting,
+  editing,
+  flashOf,
+}: Props): ReactNode {
+  const { fields, rows } = set;
+  const id = useId();
+  const table = useRef<HTMLTableElement>(null);
+  const { first, end, height, offset, rowsPerPage, reveal } = useRowWindow(
+    table,
+    rows.length,
+  );
+  const [wanted, setCursor] = useState<Cursor>({ row: 0, column: 0 });
+  const [resized, setResized] = useState(new Map<string, number>());
+  const fitting = useMemo(() => fittingWidths(set), [set]);
+  const { dialog, show, close } = useDialog();
+  const cursor = within(wanted, rows.length, fields.length);
+  const cells = rows[cursor.row];
+  const field = fields[cursor.column];
+
+  const open = ({ shiftKey }: { shiftKey: boolean }) => {
+    if (cells && field && (shiftKey || !editing?.onEdit(cells, cursor.column)))
+      show(
+        <CellViewer
+          field={field}
+          cell={cells[cursor.column]}
+          onClose={close}
+        />,
+      );
+  };
+  const onKeyDown = (event: KeyboardEvent) => {
+    if (event.target !== table.current || !cells || !field) return;
+    const next = moved(cursor, event, rowsPerPage);
+    if (next) {
+      const { row, column } = within(next, rows.length, fields.length);
+      setCursor({ row, column });
+      table.current.rows[0]?.cells[column + 1]?.scrollIntoView({
+        block: "nearest",
+        inline: "nearest",
+      });
+      reveal(row);
+    } else if (event.key === "Enter") open(event);
+    else if (event.key === " ") editing?.onSelect(cells);
+    else if (event.key === "Delete") editing?.onDelete(cells);
+    else if (event.key === "c" && (event.ctrlKey || event.metaKey))
+      copy(cellText(cells[cursor.column], field.data_type) ?? "");
+    else return;
+    event.preventDefault();
+  };
+  const style = {
+    "--gutter": `${String(rowsBefore + rows.length).length * 8 + (editing ? 48 : 24)}px`,
+    "--columns": fields
+      .map(({ name }, index) => `${resized.get(name) ?? fitting[index]}px`)
+      .join(" "),
+  } as CSSProperties;
+
+  return (
+    <>
+      <table
+        ref={table}
+        className="grid"
+        role="grid"
+        tabIndex={0}
+        style={style}
+        aria-label={label}
+        aria-rowcount={rows.length + 1}
+        aria-activedescendant={
+          cursor.row >= first && cursor.row < end
+            ? `${id}-${cursor.row}-${cursor.column}`
+            : undefined
+        }
+        onKeyDown={onKeyDown}
+      >
+        <GridHeader
+          fields={fields}
+          sorting={sorting}
+          onResize={(name, width) =>
+            setResized(new Map(resized).set(name, width))
+          }
+        />
+        <tbody style={{ height }}>
+          {rows.slice(first, end).map((cells, shown) => {
+            const row = first + shown;
+            const flash = flashOf?.(cells);
+            return (
+              <tr
+                key={flash ? `flash ${flash.id}` : row}
+                style={{ top: offset }}
+                data-flash={flash?.kind}
+                aria-rowindex={row + 2}
+                aria-selected={editing?.isSelected(cells)}
+              >
+                <th scope="row" className="gutter">
+                  {editing && (
+                    <input
+                      type="checkbox"
+                      tabIndex={-1}
+                      aria-label={`Select row ${rowsBefore + row + 1}`}
+                      checked={editing.isSelected(cells)}
+                      onChange={() => editing.onSelect(cells)}
+                    />
+                  )}
+                  {rowsBefore + row + 1}
+                </th>
+                {fields.map(({ index, data_type }, column) => (
+                  <td
+                    key={index}
+                    id={`${id}-${row}-${column}`}
+                    className={
+                      row === cursor.row && column === cursor.column
+                        ? "cursor"
+                        : undefined
+                    }
+                    onPointerDown={() => setCursor({ row, column })}
+                    onDoubleClick={open}
+                  >
+                    {editing?.editorOf(cells, column) || (
+                      <Cell cell={cells[column]} type={data_type} />
+                    )}
+                  </td>
+                ))}
+              </tr>
+            );
+          })}
+        </tbody>
+      </table>
+      {dialog}
+    </>
+  );
+}
+
+function Cell({ cell, type }: { cell: unknown; type: DataType }): ReactNode {
+  const text = cellText(
+    Array.isArray(cell) ? cell.slice(0, SHOWN_CHARS_MAX) : cell,
+    type,
+  );
+  return (
+    <div className={isNumberType(typeName(type)) ? "number" : undefined}>
+      {text?.slice(0, SHOWN_CHARS_MAX).replace(/\r?\n/g, " ↵ ") ?? (
+        <em>NULL</em>
+      )}
+    </div>
+  );
+}

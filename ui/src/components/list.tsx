@@ -1,0 +1,74 @@
+import type { ReactNode } from "react";
+import { Scrolling } from "./code";
+
+export const LIST_ROWS_MAX = 200;
+
+interface Props<T> {
+  label: string;
+  items: readonly T[];
+  keyOf: (item: T) => string;
+  /** By heading. */
+  columns: Record<string, (item: T) => ReactNode>;
+  actions?: false | ((item: T) => ReactNode);
+  /** What to do if there are none. */
+  empty: string;
+  /** Whether a search finds what a long list leaves out. */
+  isSearched?: boolean;
+}
+
+/** A short table of things with buttons. On a narrow screen each is a block. */
+export function List<T>({
+  label,
+  items,
+  keyOf,
+  columns,
+  actions,
+  empty,
+  isSearched,
+}: Props<T>): ReactNode {
+  if (items.length === 0) return <p className="none">{empty}</p>;
+  const shown = isSearched ? items.slice(0, LIST_ROWS_MAX) : items;
+  return (
+    <Scrolling className="list" label={label}>
+      <table>
+        <thead>
+          <tr>
+            {Object.keys(columns).map((heading) => (
+              <th key={heading}>{capitalized(heading)}</th>
+            ))}
+            {actions && (
+              <th>
+                <span className="unseen">Actions</span>
+              </th>
+            )}
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map((item) => (
+            <tr key={keyOf(item)}>
+              {Object.entries(columns).map(([heading, cell]) => (
+                <td key={heading} data-heading={capitalized(heading)}>
+                  {cell(item)}
+                </td>
+              ))}
+              {actions && (
+                <td>
+                  <div className="actions">{actions(item)}</div>
+                </td>
+              )}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {shown.length < items.length && (
+        <p className="none">
+          There are more than {LIST_ROWS_MAX}. Search to find the others.
+        </p>
+      )}
+    </Scrolling>
+  );
+}
+
+function capitalized(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1);
+}

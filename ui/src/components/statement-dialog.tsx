@@ -1,0 +1,81 @@
+import type { ReactNode, SubmitEvent } from "react";
+import { attempt } from "~/lib/attempt";
+import { useChange } from "~/lib/queries";
+import { Button } from "./button";
+import { Code } from "./code";
+import { Dialog } from "./dialog";
+import { ErrorBox } from "./states";
+
+export interface Closable {
+  onClose: () => void;
+}
+
+interface Props extends Closable {
+  title: string;
+  /** The text of the button that runs it. */
+  action: string;
+  /** Throws what the form still lacks. */
+  sql: () => string;
+  params?: unknown[];
+  isDangerous?: boolean;
+  look?: "wide";
+  onDone?: () => void;
+  children?: ReactNode;
+}
+
+/** A form that shows its SQL before it runs it. */
+export function StatementDialog({
+  action,
+  sql,
+  params,
+  isDangerous,
+  onDone,
+  children,
+  ...dialog
+}: Props): ReactNode {
+  const change = useChange();
+  const made = attempt(sql);
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    if (made instanceof Error || change.isPending) return;
+    change.mutate(
+      { sql: made, params },
+      {
+        onSuccess() {
+          dialog.onClose();
+          onDone?.();
+        },
+      },
+    );
+  };
+  return (
+    <Dialog {...dialog}>
+      <form onSubmit={submit}>
+        {children}
+        {made instanceof Error ? (
+          <p className="code muted">{made.message}</p>
+        ) : (
+          <Code label="SQL to run">{made}</Code>
+        )}
+        <ErrorBox error={change.error} />
+        <footer>
+          <Button onClick={dialog.onClose}>Cancel</Button>
+          <Button
+            type="submit"
+            look={isDangerous ? "danger" : "primary"}
+            disabled={made instanceof Error}
+            aria-busy={change.isPending}
+          >
+            {action}
+          </Button>
+        </footer>
+      </form>
+    </Dialog>
+  );
+}
+
+/** The text, unless the field is empty. */
+export function required(text: string, what: string): string {
+  if (text.trim() === "") throw new Error(`Enter ${what}.`);
+  return text.trim();
+}

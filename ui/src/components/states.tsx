@@ -1,0 +1,80 @@
+// What stands in the place of content that is loading, missing or failed.
+import type { UseQueryResult } from "@tanstack/react-query";
+import { KalamError } from "kalam-link";
+import type { LucideIcon } from "lucide-react";
+import type { ReactNode } from "react";
+import { Button } from "./button";
+
+export function Loading({
+  children = "Loading…",
+}: {
+  children?: string;
+}): ReactNode {
+  return <output className="empty loading">{children}</output>;
+}
+
+export function Empty({
+  icon: Icon,
+  title,
+  action,
+  children,
+}: {
+  icon: LucideIcon;
+  title: string;
+  action?: ReactNode;
+  children: ReactNode;
+}): ReactNode {
+  return (
+    <div className="empty">
+      <Icon aria-hidden />
+      <h2>{title}</h2>
+      <p>{children}</p>
+      {action}
+    </div>
+  );
+}
+
+export function ErrorBox({
+  error,
+  children,
+}: {
+  error: Error | null | undefined;
+  children?: ReactNode;
+}): ReactNode {
+  if (!error) return null;
+  const known = error instanceof KalamError ? error : undefined;
+  const hint =
+    known?.code === "UNREACHABLE"
+      ? "check that the server runs, then try again"
+      : known?.hint;
+  return (
+    <div className="error" role="alert">
+      <div>
+        <strong>{error.message}</strong>
+        {hint && <p>Hint: {hint}</p>}
+        {known && <small>{known.code}</small>}
+      </div>
+      {children}
+    </div>
+  );
+}
+
+/** What was read before stays while the server is away, and with it whatever is being typed into it. */
+export function Loaded<T>({
+  query,
+  children,
+}: {
+  query: UseQueryResult<T>;
+  children: (data: T) => ReactNode;
+}): ReactNode {
+  return (
+    <>
+      <ErrorBox error={query.error}>
+        <Button onClick={() => query.refetch()}>Try again</Button>
+      </ErrorBox>
+      {query.data === undefined
+        ? query.isPending && <Loading />
+        : children(query.data)}
+    </>
+  );
+}

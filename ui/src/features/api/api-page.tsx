@@ -1,0 +1,145 @@
+import { useQuery } from "@tanstack/react-query";
+import type { ReactNode } from "react";
+import { Code } from "~/components/code";
+import { List } from "~/components/list";
+import { Badge, PageHeader, Section } from "~/components/page";
+import { Loaded } from "~/components/states";
+import {
+  ADDRESS,
+  bodyType,
+  curl,
+  type Route,
+  readDescription,
+  routesOf,
+  type Schema,
+  typeText,
+} from "./openapi";
+import "./api.css";
+
+const plain = (text = ""): string => text.replaceAll("`", "");
+
+export function Page(): ReactNode {
+  const query = useQuery({ queryKey: ["openapi"], queryFn: readDescription });
+  return (
+    <>
+      <PageHeader
+        title="API"
+        about="The routes of this server, as it describes them"
+      >
+        <a href={ADDRESS} download>
+          openapi.json
+        </a>
+      </PageHeader>
+      <div className="content api">
+        <Loaded query={query}>
+          {(description) => (
+            <>
+              {[
+                ...Map.groupBy(
+                  routesOf(description),
+                  ({ tags }) => tags?.[0] ?? "other",
+                ),
+              ]
+                .sort(([a], [b]) => Number(b === "sql") - Number(a === "sql"))
+                .map(([tag, routes]) => (
+                  <Section key={tag} title={tag}>
+                    {routes.map((route) => (
+                      <RouteDetails
+                        key={route.method + route.path}
+                        route={route}
+                        body={
+                          description.components.schemas[
+                            bodyType(route.requestBody)
+                          ]
+                        }
+                      />
+                    ))}
+                  </Section>
+                ))}
+              <Section title="types">
+                {Object.entries(description.components.schemas).map(
+                  ([name, schema]) => (
+                    <details key={name}>
+                      <summary>
+                        <code>{name}</code>
+                        <span className="muted">
+                          {plain(schema.description)}
+                        </span>
+                      </summary>
+                      <Fields label={name} schema={schema} />
+                    </details>
+                  ),
+                )}
+              </Section>
+            </>
+          )}
+        </Loaded>
+      </div>
+    </>
+  );
+}
+
+function RouteDetails({
+  route,
+  body,
+}: {
+  route: Route;
+  body?: Schema;
+}): ReactNode {
+  const { method, path, summary, description, responses } = route;
+  return (
+    <details>
+      <summary>
+        <Badge tone={method === "GET" ? "info" : "good"}>{method}</Badge>
+        <code>{path}</code>
+        <span className="muted">{plain(summary)}</span>
+      </summary>
+      <div className="stack">
+        {description && <p>{plain(description)}</p>}
+        <Code label={`Example of ${path}`}>{curl(route, body)}</Code>
+      </div>
+      {body && <Fields label={`Body of ${path}`} schema={body} />}
+      <List
+        label={`Answers of ${path}`}
+        items={Object.entries(responses)}
+        keyOf={([status]) => status}
+        empty="No answers."
+        columns={{
+          status: ([status]) => status,
+          answer: ([, answer]) => (
+            <span>
+              <code>{bodyType(answer)}</code> {plain(answer.description)}
+            </span>
+          ),
+        }}
+      />
+    </details>
+  );
+}
+
+function Fields({
+  label,
+  schema,
+}: {
+  label: string;
+  schema: Schema;
+}): ReactNode {
+  return (
+    <List
+      label={label}
+      items={Object.entries(schema.properties ?? {})}
+      keyOf={([name]) => name}
+      empty="No fields."
+      columns={{
+        field: ([name]) => (
+          <span>
+            <code>{name}</code>{" "}
+            {schema.required?.includes(name) && <Badge>required</Badge>}
+          </span>
+        ),
+        type: ([, field]) => <code>{typeText(field)}</code>,
+        meaning: ([, field]) => plain(field.description),
+      }}
+    />
+  );
+}

@@ -1,0 +1,188 @@
+import { Plus, X } from "lucide-react";
+import { type ReactNode, useId, useState } from "react";
+import { useLocation } from "wouter";
+import { Button } from "~/components/button";
+import { CheckField, SelectField, TextField } from "~/components/fields";
+import {
+  type Closable,
+  required,
+  StatementDialog,
+} from "~/components/statement-dialog";
+import { tablePath, useCatalog } from "~/lib/catalog";
+import { useConnection } from "~/lib/connection";
+import { useForm } from "~/lib/drafts";
+import { identifier, tableName } from "~/lib/sql-text";
+import {
+  ColumnFields,
+  type ColumnForm,
+  definition,
+  NEW_COLUMN,
+} from "./column-fields";
+import { guessType, plainName } from "./import/guess";
+import type { ParsedFile } from "./import/read-file";
+import {
+  changedOptions,
+  DEFAULT_OPTIONS,
+  OptionFields,
+  type Options,
+} from "./table-options";
+
+const KINDS: Record<string, string> = {
+  USER: "Each user has rows of their own.",
+  SHARED: "One set of rows for all.",
+  STREAM: "Events that expire.",
+};
+
+interface TableForm extends Options {
+  namespace: string;
+  name: string;
+  kind: string;
+  columns: (ColumnForm & { number: number; isKey: boolean })[];
+}
+
+function firstForm(file?: ParsedFile): TableForm {
+  const columns = file?.headers.map((header, index) => ({
+    ...NEW_COLUMN,
+    name: plainName(header),
+    type: guessType(file, index),
+  })) ?? [NEW_COLUMN];
+  if (!columns.some(({ name }) => name === "id"))
+    columns.unshift({
+      name: "id",
+      type: "BIGINT",
+      fallback: "SNOWFLAKE_ID()",
+      isRequired: true,
+    });
+  return {
+    ...DEFAULT_OPTIONS,
+    namespace: "default",
+    name: plainName(file?.name.split(".")[0] ?? ""),
+    kind: "USER",
+    columns: columns.map((column, number) => ({
+      ...column,
+      number,
+      isKey: column.name === "id",
+    })),
+  };
+}
+
+function createTable(form: TableForm, namespaces: string[]): string {
+  const namespace = required(form.namespace, "a namespace");
+  const name = tableName(
+    namespace,
+    required(form.name, "a name for the table"),
+  );
+  const lines = form.columns.map(definition);
+  const key = form.columns
+    .filter(({ isKey }) => isKey)
+    .map(({ name }) => identifier(name.trim()));
+  if (key.length > 0) lines.push(`PRIMARY KEY (${key.join(", ")})`);
+  const options = changedOptions(form.kind, form, DEFAULT_OPTIONS);
+  const first = namespaces.includes(namespace)
+    ? ""
+    : `CREATE NAMESPACE IF NOT EXISTS ${identifier(namespace)};\n`;
+  return `${first}CREATE ${form.kind} TABLE ${name} (\n  ${lines.join(",\n  ")}\n)${options && ` WITH (${options})`}`;
+}
+
+/** With a file, it proposes that file's columns. */
+export function CreateTableDialog({
+  file,
+  onCreated,
+  onClose,
+}: Closable & { file?: ParsedFile; onCreated: () => void }): ReactNode {
+  const [first] = useState(() => firstForm(file));
+  const { values, bind, set, forget } = useForm(
+    `new-table/${file?.name ?? ""}`,
+    first,
+  );
+  const { columns, kind } = values;
+  const [, navigate] = useLocation();
+  const list = useId();
+  const known = (useCatalog().data ?? [])
+    .filter(({ isBuiltIn }) => !isBuiltIn)
+    .map(({ name }) => name);
+  const mayAddNamespace = useConnection().isAtLeast("dba");
+  const done = () => {
+    forget();
+    navigate(
+      tablePath({
+        namespace: values.namespace.trim(),
+        name: values.name.trim(),
+      }),
+    );
+    onCreated();
+  };
+  return (
+    <StatementDialog
+      look="wide"
+      title={file ? `New table for ${file.name}` : "New table"}
+      action="Create table"
+      sql={() =>
+        createTable(values, mayAddNamespace ? known : [values.namespace.trim()])
+      }
+      onDone={done}
+      onClose={onClose}
+    >
+      <div className="side-by-side">
+        <TextField label="Table name" {...bind("name")} />
+        <TextField label="Namespace" list={list} {...bind("namespace")} />
+        <datalist id={list}>
+          {known.map((name) => (
+            <option key={name} value={name} />
+          ))}
+        </datalist>
+        <SelectField
+          label="Kind"
+          hint={KINDS[kind]}
+          options={Object.keys(KINDS)}
+          {...bind("kind")}
+        />
+      </div>
+      <h3>Columns</h3>
+      {columns.map((column, index) => {
+        const change = (changes: Partial<typeof column>) =>
+          set({ columns: columns.with(index, { ...column, ...changes }) });
+        return (
+          <fieldset
+            key={column.number}
+            className="column-fields"
+            aria-label={`Column ${index + 1}`}
+          >
+            <ColumnFields compact column={column} onChange={change} />
+            <CheckField
+              label="Key"
+              value={column.isKey}
+              onChange={(isKey) => change({ isKey })}
+            />
+            <Button
+              look="quiet"
+              icon={X}
+              label={`Remove column ${index + 1}`}
+              onClick={() => set({ columns: columns.toSpliced(index, 1) })}
+            />
+          </fieldset>
+        );
+      })}
+      <div>
+        <Button
+          icon={Plus}
+          onClick={() =>
+            set({
+              columns: [
+                ...columns,
+                {
+                  ...NEW_COLUMN,
+                  isKey: false,
+                  number: (columns.at(-1)?.number ?? 0) + 1,
+                },
+              ],
+            })
+          }
+        >
+          Add column
+        </Button>
+      </div>
+      <OptionFields kind={kind} bind={bind} />
+    </StatementDialog>
+  );
+}

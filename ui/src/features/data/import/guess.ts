@@ -1,0 +1,33 @@
+// Names and types for the columns of a file.
+import type { FileRows } from "./read-file";
+
+/** None loses anything: `007` and a number of 30 digits stay text. */
+const TYPES: [string, RegExp][] = [
+  ["BIGINT", /^-?(0|[1-9]\d{0,17}|[1-8]\d{18})$/],
+  ["DOUBLE", /^-?(?=[\d.]{1,16}$)(0|[1-9]\d*)(\.\d+)?$/],
+  ["BOOLEAN", /^(true|false)$/i],
+  ["DATE", /^\d{4}-\d\d-\d\d$/],
+  ["TIMESTAMP", /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*$/],
+  ["DATETIME", /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*(Z|[+-][\d:]+)$/],
+];
+
+export function guessType({ rows }: FileRows, column: number): string {
+  const texts = rows.flatMap((cells) => cells[column] ?? []);
+  return (
+    TYPES.find(
+      ([, form]) => texts.length > 0 && texts.every((text) => form.test(text)),
+    )?.[0] ?? "TEXT"
+  );
+}
+
+/** `First Name` and `firstName` give `first_name`. */
+export function plainName(header: string): string {
+  return header
+    .normalize("NFD")
+    .replace(/\p{M}/gu, "")
+    .replace(/([a-z])([A-Z])/g, "$1_$2")
+    .toLowerCase()
+    .replace(/[^a-z\d]+/g, "_")
+    .replace(/^_|_$/g, "")
+    .replace(/^\d/, "c$&");
+}

@@ -1,0 +1,165 @@
+import { useMutation, useQueryClient } from "@tanstack/react-query";
+import { type ReactNode, useMemo, useRef, useState } from "react";
+import { Button } from "~/components/button";
+import { Code } from "~/components/code";
+import { Dialog } from "~/components/dialog";
+import { CheckField, SelectField } from "~/components/fields";
+import type { Closable } from "~/components/statement-dialog";
+import { ErrorBox } from "~/components/states";
+import { attempt } from "~/lib/attempt";
+import { useConnection } from "~/lib/connection";
+import { count, plural } from "~/lib/format";
+import { unguarded } from "~/lib/formulas";
+import { notify } from "~/lib/notices";
+import type { Target } from "../row-statements";
+import {
+  type Batch,
+  batchesOf,
+  type Choices,
+  LEFT_OUT,
+  UNDECIDED,
+} from "./batches";
+import { plainName } from "./guess";
+import type { ParsedFile } from "./read-file";
+
+const PREVIEW_CHARS = 400;
+
+export function ImportDialog({
+  target: { table, columns, asUser },
+  file,
+  onClose,
+}: Closable & { target: Target; file: ParsedFile }): ReactNode {
+  const { client } = useConnection();
+  const cache = useQueryClient();
+  const names = columns.map(({ column_name }) => column_name);
+  const [hasApostrophes] = useState(
+    () =>
+      Boolean(file.separator) &&
+      file.rows.some((cells) =>
+        cells.some((text) => text && unguarded(text) !== text),
+      ),
+  );
+  const [choices, choose] = useState<Choices>(() => ({
+    removesApostrophes: hasApostrophes,
+    mapping: file.headers.map((header) =>
+      names.includes(header)
+        ? header
+        : (names.find((name) => plainName(name) === plainName(header)) ??
+          UNDECIDED),
+    ),
+  }));
+  const batches = useMemo(
+    () => attempt(() => batchesOf({ table, columns, asUser }, file, choices)),
+    [table, columns, asUser, file, choices],
+  );
+  const [done, setDone] = useState({ batches: 0, rows: 0 });
+  const job = useRef({
+    id: Math.random().toString(36),
+    isStopped: false,
+  }).current;
+  const run = useMutation({
+    async mutationFn(all: Batch[]) {
+      let { batches, rows } = done;
+      for (const batch of all.slice(batches)) {
+        if (job.isStopped) break;
+        // A batch whose answer was lost is not written a second time.
+        await client.query(batch.sql, [], {
+          requestId: `${job.id}-${batches}`,
+        });
+        [batches, rows] = [batches + 1, rows + batch.rows];
+        setDone({ batches, rows });
+      }
+      notify(`Imported ${count(rows)} of ${plural(file.rows.length, "row")}`);
+      onClose();
+    },
+    onSettled: () => cache.invalidateQueries(),
+  });
+  const stop = () => {
+    job.isStopped = true;
+    onClose();
+  };
+  const preview = batches instanceof Error ? "" : (batches[0]?.sql ?? "");
+  return (
+    <Dialog
+      look="wide"
+      title={`Import ${file.name} into ${table.id}`}
+      onClose={stop}
+    >
+      <form
+        onSubmit={(event) => {
+          event.preventDefault();
+          if (!(batches instanceof Error || run.isPending)) run.mutate(batches);
+        }}
+      >
+        <p className="muted">
+          {plural(file.rows.length, "row")}, read as {file.format}. Each column
+          of the file goes into the one chosen below it.
+        </p>
+        <fieldset
+          className="side-by-side"
+          aria-label="Columns"
+          disabled={run.isPending || done.rows > 0}
+        >
+          {[...file.headers.entries()].map(([place, header]) => (
+            <SelectField
+              key={place}
+              label={header || `Column ${place + 1}`}
+              hint={file.rows[0]?.[place]?.slice(0, 28)}
+              options={[UNDECIDED, LEFT_OUT, ...names]}
+              value={choices.mapping[place] ?? UNDECIDED}
+              onChange={(name) =>
+                choose({
+                  ...choices,
+                  mapping: choices.mapping.with(place, name),
+                })
+              }
+            />
+          ))}
+          {hasApostrophes && (
+            <CheckField
+              label="Remove the apostrophe that exports put before = + - @"
+              value={choices.removesApostrophes}
+              onChange={(removesApostrophes) =>
+                choose({ ...choices, removesApostrophes })
+              }
+            />
+          )}
+        </fieldset>
+        {preview && (
+          <Code label="SQL to run">
+            {preview.length > PREVIEW_CHARS
+              ? `${preview.slice(0, PREVIEW_CHARS)} …`
+              : preview}
+          </Code>
+        )}
+        <ErrorBox error={batches instanceof Error ? batches : run.error} />
+        {!run.isIdle && (
+          <div className="spread">
+            <output>
+              {plural(done.rows, "row")} written.
+              {run.isError &&
+                done.rows > 0 &&
+                " The error counts rows from there, and Import goes on there."}
+            </output>
+            <progress
+              aria-label="Rows written"
+              value={done.rows}
+              max={file.rows.length}
+            />
+          </div>
+        )}
+        <footer>
+          <Button onClick={stop}>{run.isPending ? "Stop" : "Cancel"}</Button>
+          <Button
+            type="submit"
+            look="primary"
+            disabled={!preview}
+            aria-busy={run.isPending}
+          >
+            Import
+          </Button>
+        </footer>
+      </form>
+    </Dialog>
+  );
+}

@@ -1,0 +1,171 @@
+// A dropped file as rows of text. What needs options to be read right is for `kalam import`, and the errors say so.
+import { isLosslessNumber, parse, stringify } from "lossless-json";
+import Papa from "papaparse";
+import { bytes } from "~/lib/format";
+import { readParquet } from "./read-parquet";
+
+export interface FileRows {
+  headers: string[];
+  rows: (string | null)[][];
+}
+
+export interface ParsedFile extends FileRows {
+  name: string;
+  /** How it was read. */
+  format: string;
+  /** Of CSV. */
+  separator?: string;
+}
+
+/** The whole file is held in the browser's memory. */
+const FILE_BYTES_MAX = 100_000_000;
+const COLUMNS_MAX = 1_000;
+
+export async function readFile(file: File): Promise<ParsedFile> {
+  try {
+    if (file.size > FILE_BYTES_MAX)
+      throw new Error(`it has more than ${bytes(FILE_BYTES_MAX)}`);
+    const read = await readContent(await file.arrayBuffer());
+    if (read.rows.length === 0) throw new Error("it has no rows");
+    checkWidth(read.headers);
+    return { name: file.name, ...read };
+  } catch (error) {
+    throw new Error(
+      `${file.name} was not imported: ${(error as Error).message}. The command kalam import reads more kinds of files.`,
+    );
+  }
+}
+
+function checkWidth(headers: string[]): void {
+  if (headers.length > COLUMNS_MAX)
+    throw new Error(`it has more than ${COLUMNS_MAX} columns`);
+}
+
+async function readContent(
+  content: ArrayBuffer,
+): Promise<Omit<ParsedFile, "name">> {
+  const mark = String.fromCharCode(...new Uint8Array(content.slice(0, 4)));
+  if (mark === "PAR1")
+    return { format: "Parquet", ...(await readParquet(content)) };
+  const { text, encoding } = decode(content, mark);
+  if (text.includes("\0")) throw new Error("it is not CSV, JSON or Parquet");
+  return /^\s*[[{]/.test(text)
+    ? { format: `JSON in ${encoding}`, ...readJson(text.trim()) }
+    : { format: `CSV in ${encoding}`, ...readCsv(text) };
+}
+
+function decode(
+  content: ArrayBuffer,
+  mark: string,
+): { text: string; encoding: string } {
+  const as = (encoding: string) => ({
+    encoding,
+    text: new TextDecoder(encoding, { fatal: true }).decode(content),
+  });
+  if (mark.startsWith("\xff\xfe")) return as("UTF-16LE");
+  if (mark.startsWith("\xfe\xff")) return as("UTF-16BE");
+  try {
+    return as("UTF-8");
+  } catch {
+    return as("Windows-1252");
+  }
+}
+
+/** The header is the first row with more than one cell: titles stand above it. An empty cell is NULL. */
+function readCsv(text: string): FileRows & { separator: string } {
+  const [declaration = "", declared] = /^sep=(.)\r?\n/i.exec(text) ?? [];
+  // Line ends may be mixed. Those inside of quoted cells stay as they are.
+  const body = text
+    .slice(declaration.length)
+    .replace(
+      /((?<![^,;\t|\r\n])(?:"[^"]*")+)|\r\n?/g,
+      (_, quoted) => quoted ?? "\n",
+    );
+  const split = (delimiter: string, preview = 0) =>
+    Papa.parse<string[]>(body, {
+      delimiter,
+      newline: "\n",
+      preview,
+      skipEmptyLines: "greedy",
+    });
+  // The right separator gives most of the first rows one width.
+  const score = (delimiter: string) =>
+    Math.max(
+      0,
+      ...[
+        ...Map.groupBy(split(delimiter, 50).data, (cells) => cells.length),
+      ].map(([width, rows]) =>
+        width > 1 ? rows.length + width / COLUMNS_MAX : 0,
+      ),
+    );
+  const separator =
+    declared ??
+    [",", ";", "\t", "|"].reduce((best, other) =>
+      score(other) > score(best) ? other : best,
+    );
+  const {
+    data,
+    errors: [error],
+  } = split(separator);
+  if (error)
+    throw new Error(
+      `${error.message.toLowerCase()} in row ${(error.row ?? 0) + 1}`,
+    );
+  const isFilled = (cell: string) => cell.trim() !== "";
+  const first = Math.max(
+    0,
+    data.findIndex((cells) => cells.filter(isFilled).length > 1),
+  );
+  const [header = [], ...records] = data.slice(first);
+  const headers = header
+    .slice(0, header.findLastIndex(isFilled) + 1)
+    .map((name) => name.trim());
+  // `a, b` in the header says that the space belongs to the separator.
+  const isPadded =
+    headers.length > 1 &&
+    header.slice(1, headers.length).every((name) => name.startsWith(" "));
+  const rows = records.map((cells, index) => {
+    if (
+      cells.length < headers.length ||
+      cells.slice(headers.length).some(isFilled)
+    )
+      throw new Error(
+        `row ${index + 1} has ${cells.length} cells and the header has ${headers.length}`,
+      );
+    return cells
+      .slice(0, headers.length)
+      .map((cell) => (isPadded ? cell.trim() : cell) || null);
+  });
+  return { headers, rows, separator };
+}
+
+/** An array of objects, or an object a line. Numbers keep all their digits. */
+function readJson(text: string): FileRows {
+  const records = parse(
+    text.startsWith("[")
+      ? text
+      : `[${text.replace(/}[ \t]*[\r\n]\s*{/g, "},{")}]`,
+  ) as unknown[];
+  const objects = records.map((record, index) => {
+    if (
+      typeof record !== "object" ||
+      !record ||
+      Array.isArray(record) ||
+      isLosslessNumber(record)
+    )
+      throw new Error(`entry ${index + 1} is not an object`);
+    return new Map(Object.entries(record));
+  });
+  const headers = [...new Set(objects.flatMap((object) => [...object.keys()]))];
+  checkWidth(headers);
+  const textOf = (value: unknown) =>
+    typeof value === "string" || value === null
+      ? value
+      : (stringify(value) ?? null);
+  return {
+    headers,
+    rows: objects.map((object) =>
+      headers.map((name) => textOf(object.get(name))),
+    ),
+  };
+}

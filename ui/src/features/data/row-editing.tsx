@@ -1,0 +1,213 @@
+// Insert, edit and delete in the grid. Rows are known by their keys, so that a refresh never moves an edit to another row.
+import { type ReactNode, type SyntheticEvent, useState } from "react";
+import { CheckField, LinesField } from "~/components/fields";
+import type { Editing } from "~/components/grid/grid";
+import { type Closable, StatementDialog } from "~/components/statement-dialog";
+import { useDialog } from "~/components/use-dialog";
+import { type Cells, cellText, type RowSet } from "~/lib/cells";
+import { useDraft, useForm } from "~/lib/drafts";
+import { plural } from "~/lib/format";
+import { isTextType } from "~/lib/sql-text";
+import {
+  type Column,
+  insert,
+  remove,
+  rowCondition,
+  type Target,
+  update,
+  valueFor,
+} from "./row-statements";
+
+interface Edit {
+  row: string;
+  column: Column;
+  text: string | null;
+}
+
+export function useRowEditing(
+  target: Target,
+  page: RowSet,
+): {
+  editing: Editing;
+  selected: number;
+  insertRow: () => void;
+  deleteSelected: () => void;
+  dialog: ReactNode;
+} {
+  const { dialog, show, close } = useDialog();
+  const [marked, setMarked] = useState<string[]>([]);
+  const [edit, setEdit] = useDraft<Edit | null>(
+    `edit/${target.table.id}/${target.asUser}`,
+    null,
+  );
+  const [isConfirming, setConfirming] = useState(false);
+  const rowOf = (cells: Cells) => rowCondition(target, page, cells);
+  // Only rows of this page are deleted.
+  const selected = page.rows.map(rowOf).filter((row) => marked.includes(row));
+  const deleteRows = (rows: string[]) =>
+    show(
+      <StatementDialog
+        title={`Delete ${plural(rows.length, "row")}`}
+        action="Delete"
+        isDangerous
+        sql={() => remove(target, rows)}
+        onDone={() => setMarked([])}
+        onClose={close}
+      />,
+    );
+  const leaveCell = (event: SyntheticEvent) => {
+    event.preventDefault();
+    event.currentTarget.closest("table")?.focus();
+  };
+  const isEdited = (cells: Cells, index: number) =>
+    edit?.column.column_name === page.fields[index]?.name &&
+    edit?.row === rowOf(cells);
+
+  const editing: Editing = {
+    isSelected: (cells) => selected.includes(rowOf(cells)),
+    onSelect: (cells) =>
+      setMarked(
+        selected.includes(rowOf(cells))
+          ? selected.filter((row) => row !== rowOf(cells))
+          : [...selected, rowOf(cells)],
+      ),
+    onDelete: (cells) =>
+      deleteRows(selected.length > 0 ? selected : [rowOf(cells)]),
+    onEdit(cells, index) {
+      const field = page.fields[index];
+      const column = target.columns.find(
+        ({ column_name }) => column_name === field?.name,
+      );
+      if (
+        !field ||
+        !column ||
+        column.primary_key ||
+        target.table.kind === "STREAM"
+      )
+        return false;
+      if (!isEdited(cells, index))
+        setEdit({
+          row: rowOf(cells),
+          column,
+          text: cellText(cells[index], field.data_type),
+        });
+      return true;
+    },
+    editorOf: (cells, index) =>
+      edit &&
+      !isConfirming &&
+      isEdited(cells, index) && (
+        <form
+          onSubmit={(event) => {
+            leaveCell(event);
+            setConfirming(true);
+          }}
+          onKeyDown={(event) => {
+            if (event.key === "Escape") {
+              leaveCell(event);
+              setEdit(undefined);
+            }
+          }}
+        >
+          <EditField edit={edit} onChange={setEdit} isInCell />
+        </form>
+      ),
+  };
+  return {
+    editing,
+    selected: selected.length,
+    insertRow: () => show(<InsertDialog target={target} onClose={close} />),
+    deleteSelected: () => deleteRows(selected),
+    dialog:
+      edit && isConfirming ? (
+        <StatementDialog
+          title="Update row"
+          action="Update"
+          sql={() => update(target, edit.row, edit.column, edit.text)}
+          onDone={() => setEdit(undefined)}
+          onClose={() => setConfirming(false)}
+        >
+          <EditField edit={edit} onChange={setEdit} />
+          {edit.column.nullable && (
+            <CheckField
+              label="Set to NULL"
+              value={edit.text === null}
+              onChange={(isNull) =>
+                setEdit({ ...edit, text: isNull ? null : "" })
+              }
+            />
+          )}
+        </StatementDialog>
+      ) : (
+        dialog
+      ),
+  };
+}
+
+/** Only a text can be empty without being NULL. */
+function EditField({
+  edit,
+  onChange,
+  isInCell,
+}: {
+  edit: Edit;
+  onChange: (edit: Edit) => void;
+  isInCell?: boolean;
+}): ReactNode {
+  const { column_name, data_type } = edit.column;
+  return (
+    <LinesField
+      label={column_name}
+      compact={isInCell}
+      autoFocus={isInCell}
+      placeholder={edit.text === null ? "NULL" : ""}
+      value={edit.text ?? ""}
+      onFocus={(event) => event.target.select()}
+      onChange={(text) =>
+        onChange({
+          ...edit,
+          text: text === "" && !isTextType(data_type) ? null : text,
+        })
+      }
+    />
+  );
+}
+
+function InsertDialog({
+  target,
+  onClose,
+}: Closable & { target: Target }): ReactNode {
+  const { table, columns } = target;
+  const { values, bind, forget } = useForm(
+    `insert/${table.id}`,
+    Object.fromEntries(columns.map(({ column_name }) => [column_name, ""])),
+  );
+  const row = () =>
+    columns.map((column) => {
+      const text = values[column.column_name];
+      if (text) return valueFor(column, text);
+      if (column.nullable || column.default_value) return "DEFAULT";
+      throw new Error(`Enter a value for ${column.column_name}.`);
+    });
+  return (
+    <StatementDialog
+      title={`Insert into ${table.id}`}
+      action="Insert"
+      sql={() => insert(target, columns, [row()])}
+      onDone={forget}
+      onClose={onClose}
+    >
+      <div className="side-by-side">
+        {columns.map(({ column_name, data_type, default_value, nullable }) => (
+          <LinesField
+            key={column_name}
+            label={column_name}
+            hint={data_type}
+            placeholder={default_value ?? (nullable ? "NULL" : "")}
+            {...bind(column_name)}
+          />
+        ))}
+      </div>
+    </StatementDialog>
+  );
+}

@@ -1,0 +1,148 @@
+// The statements that read and change the rows of a table.
+import type { Table } from "~/lib/catalog";
+import { type Cells, cellText, type RowSet, typeName } from "~/lib/cells";
+import { identifier, isTextType, literal, quoted } from "~/lib/sql-text";
+
+/** A row of DESCRIBE. */
+export interface Column {
+  column_name: string;
+  data_type: string;
+  nullable: boolean;
+  primary_key: boolean;
+  default_value: string | null;
+}
+
+export interface Target {
+  table: Table;
+  columns: Column[];
+  /** Empty for the user who is signed in. */
+  asUser: string;
+}
+
+export const OPERATORS = [
+  "=",
+  "<>",
+  "<",
+  "<=",
+  ">",
+  ">=",
+  "contains",
+  "is null",
+  "is not null",
+] as const;
+
+export interface Filter {
+  column: string;
+  operator: (typeof OPERATORS)[number];
+  value: string;
+}
+
+export interface Order {
+  column: string;
+  direction: "ascending" | "descending";
+}
+
+export function onBehalf({ asUser }: Target, sql: string): string {
+  return asUser ? `EXECUTE AS USER ${quoted(asUser)} (${sql})` : sql;
+}
+
+/** Like {@link literal}; its error names the column. */
+export function valueFor(
+  { column_name, data_type }: Column,
+  text: string | null,
+): string {
+  try {
+    return literal(text, data_type);
+  } catch (error) {
+    throw new Error(`${column_name}: ${(error as Error).message}`);
+  }
+}
+
+export function condition(column: Column, { operator, value }: Filter): string {
+  const name = identifier(column.column_name);
+  if (operator.startsWith("is")) return `${name} ${operator.toUpperCase()}`;
+  if (operator !== "contains")
+    return `${name} ${operator} ${valueFor(column, value)}`;
+  return `${isTextType(column.data_type) ? name : `CAST(${name} AS TEXT)`} ILIKE ${quoted(`%${value.replace(/[%_\\]/g, "\\$&")}%`)}`;
+}
+
+/** What tells rows apart. A STREAM table does not enforce its key. */
+function identity({ table, columns }: Target): string[] {
+  return table.kind === "STREAM"
+    ? ["_seq"]
+    : columns
+        .filter((column) => column.primary_key)
+        .map((column) => column.column_name);
+}
+
+/** The key ends the order, so that no row is on two pages. */
+export function select(
+  target: Target,
+  conditions: string[],
+  order: Order | null,
+): string {
+  const by = identity(target)
+    .filter((name) => name !== order?.column)
+    .map(identifier);
+  if (order)
+    by.unshift(
+      identifier(order.column) +
+        (order.direction === "descending" ? " DESC" : ""),
+    );
+  return [
+    `SELECT ${target.table.kind === "STREAM" ? "*, _seq" : "*"} FROM ${target.table.id}`,
+    conditions.length > 0 && `WHERE ${conditions.join(" AND ")}`,
+    by.length > 0 && `ORDER BY ${by.join(", ")}`,
+  ]
+    .filter(Boolean)
+    .join(" ");
+}
+
+/** The condition that only this row meets. */
+export function rowCondition(
+  target: Target,
+  { fields }: RowSet,
+  cells: Cells,
+): string {
+  const names = identity(target);
+  return fields
+    .filter(({ name }) => names.includes(name))
+    .map(
+      ({ name, index, data_type }) =>
+        `${identifier(name)} = ${literal(cellText(cells[index], data_type), typeName(data_type))}`,
+    )
+    .join(" AND ");
+}
+
+export function insert(
+  target: Target,
+  columns: Column[],
+  rows: string[][],
+): string {
+  const names = columns
+    .map(({ column_name }) => identifier(column_name))
+    .join(", ");
+  return onBehalf(
+    target,
+    `INSERT INTO ${target.table.id} (${names})\nVALUES ${rows.map((values) => `(${values.join(", ")})`).join(",\n  ")}`,
+  );
+}
+
+export function update(
+  target: Target,
+  row: string,
+  column: Column,
+  text: string | null,
+): string {
+  return onBehalf(
+    target,
+    `UPDATE ${target.table.id}\nSET ${identifier(column.column_name)} = ${valueFor(column, text)}\nWHERE ${row}`,
+  );
+}
+
+export function remove(target: Target, rows: string[]): string {
+  return onBehalf(
+    target,
+    `DELETE FROM ${target.table.id}\nWHERE ${rows.join("\n   OR ")}`,
+  );
+}

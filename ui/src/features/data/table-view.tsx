@@ -1,0 +1,114 @@
+import { Upload } from "lucide-react";
+import { type ReactNode, useState } from "react";
+import { Button } from "~/components/button";
+import { Switcher, TextField } from "~/components/fields";
+import { Badge, PageHeader } from "~/components/page";
+import { Loaded } from "~/components/states";
+import type { Table } from "~/lib/catalog";
+import { useConnection } from "~/lib/connection";
+import { useDraft } from "~/lib/drafts";
+import { useRows } from "~/lib/queries";
+import { ImportDialog } from "./import/import-dialog";
+import type { ParsedFile } from "./import/read-file";
+import type { Column } from "./row-statements";
+import { Rows } from "./rows";
+import { Structure } from "./structure";
+
+export function TableView({
+  table,
+  file,
+  onImport,
+  onImported,
+}: {
+  table: Table;
+  file?: ParsedFile;
+  onImport: () => void;
+  onImported: () => void;
+}): ReactNode {
+  const mayActAs =
+    useConnection().isAtLeast("service") && table.kind !== "SYSTEM VIEW";
+  const [view, setView] = useState("Rows");
+  const [chosen, choose] = useDraft("view-as", "");
+  const asUser = mayActAs ? chosen : "";
+  const columns = useRows<Column>(`DESCRIBE ${table.id}`);
+  return (
+    <>
+      <PageHeader
+        title={
+          <>
+            {table.namespace}.{table.name}
+            <Badge tone="info">{table.kind}</Badge>
+          </>
+        }
+      >
+        {mayActAs && <ViewAs user={asUser} onChange={choose} />}
+        {!table.kind.endsWith("VIEW") && (
+          <Button icon={Upload} onClick={onImport}>
+            Import
+          </Button>
+        )}
+        <Switcher
+          label="View"
+          options={["Rows", "Structure"]}
+          value={view}
+          onChange={setView}
+        />
+      </PageHeader>
+      {asUser && view === "Rows" && (
+        <div className="banner spread">
+          <span>
+            You read and write as <strong>{asUser}</strong>. The audit log
+            records it.
+          </span>
+          <Button onClick={() => choose("")}>Back to my rows</Button>
+        </div>
+      )}
+      <Loaded query={columns}>
+        {(columns) => (
+          <>
+            {view === "Rows" ? (
+              <Rows key={asUser} target={{ table, columns, asUser }} />
+            ) : (
+              <Structure table={table} columns={columns} />
+            )}
+            {file && (
+              <ImportDialog
+                target={{ table, columns, asUser }}
+                file={file}
+                onClose={onImported}
+              />
+            )}
+          </>
+        )}
+      </Loaded>
+    </>
+  );
+}
+
+function ViewAs({
+  user,
+  onChange,
+}: {
+  user: string;
+  onChange: (user: string) => void;
+}): ReactNode {
+  const [typed, setTyped] = useState<string>();
+  return (
+    <form
+      onSubmit={(event) => {
+        event.preventDefault();
+        onChange((typed ?? user).trim());
+        setTyped(undefined);
+      }}
+    >
+      <TextField
+        compact
+        label="View as user"
+        placeholder="View as user ↵"
+        size={14}
+        value={typed ?? user}
+        onChange={setTyped}
+      />
+    </form>
+  );
+}

@@ -1,0 +1,51 @@
+import { memo, type ReactNode } from "react";
+import { Scrolling } from "~/components/code";
+import { Badge } from "~/components/page";
+import { type Cells, cellText } from "~/lib/cells";
+import type { Change } from "./watch";
+
+const TONES = { insert: "good", update: "warning", delete: "bad" } as const;
+const VALUE_CHARS_MAX = 60;
+const clock = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });
+
+/** Of an update, the key and what changed. */
+function describe({ cells, old, fields }: Change): string {
+  return fields
+    .flatMap(({ name, data_type, flags }, index) => {
+      const text = (row: Cells) => cellText(row[index], data_type) ?? "NULL";
+      const short = (row: Cells) => text(row).slice(0, VALUE_CHARS_MAX);
+      if (old && text(old) !== text(cells))
+        return `${name}: ${short(old)} → ${short(cells)}`;
+      return !old || flags?.includes("pk") ? `${name}: ${short(cells)}` : [];
+    })
+    .join(", ");
+}
+
+const Entry = memo(({ change }: { change: Change }) => (
+  <li>
+    <div className="spread">
+      <Badge tone={TONES[change.kind]}>{change.kind}</Badge>
+      <small>{clock.format(change.at)}</small>
+    </div>
+    <code>{describe(change)}</code>
+  </li>
+));
+
+export function ChangeLog({ log }: { log: Change[] }): ReactNode {
+  return (
+    <Scrolling className="side changes" label="Changes">
+      <h2>Newest changes</h2>
+      {log.length === 0 ? (
+        <p className="none">
+          None yet. Write to the table from another window or the shell.
+        </p>
+      ) : (
+        <ol>
+          {log.map((change) => (
+            <Entry key={change.id} change={change} />
+          ))}
+        </ol>
+      )}
+    </Scrolling>
+  );
+}

@@ -1,0 +1,136 @@
+import { Pause, Play, Radio, Square } from "lucide-react";
+import { type ReactNode, useEffect, useRef, useState } from "react";
+import { Button } from "~/components/button";
+import { SqlEditor } from "~/components/editor/sql-editor";
+import { Grid } from "~/components/grid/grid";
+import { Badge, PageHeader, type Tone } from "~/components/page";
+import { Empty, ErrorBox } from "~/components/states";
+import { shortcutText, useCommands } from "~/lib/commands";
+import { useConnection } from "~/lib/connection";
+import { duration, plural } from "~/lib/format";
+import { useLiveForm } from "~/lib/open-queries";
+import { parameterValues, type QueryText } from "~/lib/parameters";
+import { useStore } from "~/lib/store";
+import { ChangeLog } from "./change-log";
+import { Watch, type WatchState } from "./watch";
+import "./live.css";
+
+const STATUS: Record<WatchState["status"], [string, Tone]> = {
+  loading: ["Loading", "info"],
+  live: ["Live", "good"],
+  polling: ["Read every second", "info"],
+  catching_up: ["Catching up", "warning"],
+  offline: ["Offline", "warning"],
+  failed: ["Ended", "bad"],
+};
+
+export function Page(): ReactNode {
+  const {
+    values: { watched, ...query },
+    set,
+  } = useLiveForm();
+  const [starts, setStarts] = useState(0);
+  const view = useRef(null);
+  const start = () => {
+    set({ watched: query });
+    setStarts(starts + 1);
+  };
+  const stop = () => set({ watched: null });
+  useCommands([
+    { name: "Watch", keys: "Enter", run: start },
+    { name: "Stop watching", run: stop },
+  ]);
+  return (
+    <div className="pane live">
+      <PageHeader
+        title="Live"
+        about="The rows of a query, and every change to them"
+      >
+        {watched && (
+          <Button icon={Square} onClick={stop}>
+            Stop
+          </Button>
+        )}
+        <Button
+          look="primary"
+          icon={Radio}
+          title={shortcutText("Enter")}
+          onClick={start}
+        >
+          Watch
+        </Button>
+      </PageHeader>
+      <SqlEditor view={view} query={query} onChange={set} />
+      {watched ? (
+        <View key={JSON.stringify([starts, watched])} query={watched} />
+      ) : (
+        <Empty icon={Radio} title="Watch a query">
+          Type a SELECT and press {shortcutText("Enter")}. Rows light up as they
+          change.
+        </Empty>
+      )}
+    </div>
+  );
+}
+
+function View({ query }: { query: QueryText }): ReactNode {
+  const { client } = useConnection();
+  const [{ watch, first }] = useState(() => ({
+    watch: new Watch(client),
+    first: query,
+  }));
+  useEffect(
+    () => watch.start(first.sql, parameterValues(first)),
+    [watch, first],
+  );
+  const state = useStore(watch.shown);
+  const [paused, setPaused] = useState<WatchState>();
+  const { set, log, changes } = paused ?? state;
+  const [status, tone] = STATUS[state.status];
+  const pause = {
+    name: paused ? "Resume" : "Pause",
+    keys: ".",
+    run: () => setPaused(paused ? undefined : state),
+  };
+  useCommands([pause]);
+  return (
+    <>
+      <div className="bar figures">
+        <output>
+          <Badge tone={paused ? "warning" : tone}>
+            {paused ? "Paused" : status}
+          </Badge>
+        </output>
+        <span>{plural(set.rows.length, "row")}</span>
+        <span>{plural(changes, "change")}</span>
+        {paused && (
+          <span>{plural(state.changes - changes, "change")} waiting</span>
+        )}
+        {state.lagMs !== undefined && (
+          <span title="From the commit of the last change to this browser">
+            Lag {duration(state.lagMs)}
+          </span>
+        )}
+        <div className="actions">
+          <Button icon={paused ? Play : Pause} onClick={pause.run}>
+            {pause.name}
+          </Button>
+        </div>
+      </div>
+      {state.refusal && (
+        <p className="bar muted">
+          The server cannot push the changes of this query: {state.refusal}
+        </p>
+      )}
+      <ErrorBox error={state.error} />
+      {set.fields.length > 0 && (
+        <div className="split">
+          <div className="pane">
+            <Grid label="Live rows" set={set} flashOf={watch.flashOf} />
+          </div>
+          <ChangeLog log={log} />
+        </div>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,230 @@
+// A query that is being watched. Changes are taken in as they come, and shown a few times a second.
+import type {
+  Field,
+  KalamClient,
+  KalamError,
+  LiveEdit,
+  LiveStatus,
+  Row,
+} from "kalam-link";
+import { type Cells, type RowSet, rowSetOf } from "~/lib/cells";
+import { Store } from "~/lib/store";
+
+export interface Change {
+  id: number;
+  at: number;
+  kind: "insert" | "update" | "delete";
+  fields: readonly Field[];
+  cells: Cells;
+  old?: Cells;
+}
+
+export interface WatchState {
+  status: LiveStatus | "polling";
+  set: RowSet;
+  /** The newest first. */
+  log: Change[];
+  changes: number;
+  /** From the commit of the newest insert or update to its arrival here. */
+  lagMs?: number;
+  /** Why the server does not push the changes of this query. */
+  refusal?: string;
+  error?: Error;
+}
+
+const SHOWN_EVERY_MS = 100;
+const POLL_EVERY_MS = 1_000;
+const FLASH_MS = 1_500;
+const LOG_MAX = 100;
+/** A `_seq` is the milliseconds since 2025, shifted by 12 bits. */
+const SEQ = { epochMs: Date.UTC(2025, 0), perMs: 4096 };
+/** Only these may run again and again. */
+const READS = /^[\s(]*(select|with|values|show)\b/i;
+
+export class Watch {
+  readonly shown = new Store<WatchState>({
+    status: "loading",
+    set: { fields: [], rows: [] },
+    log: [],
+    changes: 0,
+  });
+  readonly #client: KalamClient;
+  readonly #abort = new AbortController();
+  readonly #lastChanges = new WeakMap<Cells, Change>();
+  readonly #state = { ...this.shown.get() };
+  #fields: readonly Field[] = [];
+  #rows: Cells[] = [];
+  #log: Change[] = [];
+  #serverAheadMs = 0;
+  /** A row that moves up into a LIMIT is older than this, and says nothing about lag. */
+  #newestSeq = 0;
+  #timer: number | undefined;
+
+  constructor(client: KalamClient) {
+    this.#client = client;
+  }
+
+  /** Returns the function that ends it. */
+  start(text: string, params: unknown[]): () => void {
+    this.#subscribe(text, params).catch((error: Error) =>
+      this.#tell({ status: "failed", error }),
+    );
+    return () => this.#abort.abort();
+  }
+
+  readonly flashOf = (cells: Cells): Change | undefined => {
+    const change = this.#lastChanges.get(cells);
+    return change && Date.now() - change.at < FLASH_MS ? change : undefined;
+  };
+
+  async #subscribe(text: string, params: unknown[]): Promise<void> {
+    const [sql = "", ...more] = (await this.#client.splitStatements(text)).map(
+      ({ from, to }) => text.slice(from, to),
+    );
+    if (more.length > 0 || !READS.test(sql))
+      throw new Error(
+        "Live watches one SELECT. Run other statements in SQL Studio.",
+      );
+    const { signal } = this.#abort;
+    const askedAt = Date.now();
+    const { now = "" } =
+      (await this.#client.queryOne<{ now: string }>("SELECT NOW() AS now", [], {
+        signal,
+      })) ?? {};
+    // The clocks count as equal unless the server's time lies outside of the round trip.
+    this.#serverAheadMs =
+      Math.min(Date.parse(now) - askedAt, 0) +
+      Math.max(Date.parse(now) - Date.now(), 0);
+    this.#newestSeq = (Date.parse(now) - SEQ.epochMs) * SEQ.perMs;
+    const query = this.#client.live(sql, params, { signal });
+    query.onEdits((edits, status) => {
+      const { error } = query;
+      if (
+        error &&
+        this.#fields.length === 0 &&
+        ["INVALID_SQL", "UNSUPPORTED", "NOT_FOUND", "UNAUTHORIZED"].includes(
+          error.code,
+        )
+      ) {
+        query.close();
+        this.#poll(sql, params, error.message);
+        return;
+      }
+      if (edits.length > 0 || status === "live") this.#fields = query.schema;
+      this.#edit(edits);
+      this.#tell({ status, error });
+    });
+  }
+
+  #edit(edits: readonly LiveEdit<Row>[]): void {
+    const cellsOf = (row: Row) => this.#fields.map(({ name }) => row[name]);
+    const [gone, come]: [Cells[], Cells[]] = [[], []];
+    let newest = 0;
+    for (const edit of edits) {
+      if (edit.kind === "reset") {
+        this.#replace(edit.rows.map(cellsOf));
+        continue;
+      }
+      const added = edit.kind === "remove" ? [] : [cellsOf(edit.row)];
+      const [old] = this.#rows.splice(
+        edit.index,
+        edit.kind === "insert" ? 0 : 1,
+        ...added,
+      );
+      if (old && added[0]) this.#note("update", added[0], old);
+      else if (old) gone.push(old);
+      else come.push(...added);
+
+      if (edit.kind !== "remove" && this.#state.status === "live")
+        newest = Math.max(newest, Number(edit.row._seq));
+    }
+    this.#pair(gone, come);
+    if (newest > this.#newestSeq) {
+      this.#newestSeq = newest;
+      this.#state.lagMs = Math.max(
+        0,
+        Date.now() +
+          this.#serverAheadMs -
+          SEQ.epochMs -
+          Math.floor(newest / SEQ.perMs),
+      );
+    }
+  }
+
+  /** For joins, aggregates and views. */
+  async #poll(sql: string, params: unknown[], refusal: string): Promise<void> {
+    const { signal } = this.#abort;
+    while (!signal.aborted) {
+      try {
+        const { fields, rows } = rowSetOf(
+          await this.#client.query(sql, params, { signal }),
+        );
+        this.#fields = fields;
+        this.#replace(rows);
+        this.#tell({ status: "polling", refusal });
+      } catch (error) {
+        if (!(error as KalamError).retryable)
+          return this.#tell({ status: "failed", error: error as Error });
+        this.#tell({ status: "offline" });
+      }
+      await new Promise((resolve) => setTimeout(resolve, POLL_EVERY_MS));
+    }
+  }
+
+  /** Takes all rows anew, and notes how they differ from those before. */
+  #replace(rows: readonly Cells[]): void {
+    const before = Map.groupBy(this.#rows, (cells) => JSON.stringify(cells));
+    this.#rows = rows.map(
+      (cells) =>
+        (before.size > 0 && before.get(JSON.stringify(cells))?.pop()) || cells,
+    );
+    this.#pair(
+      [...before.values()].flat(),
+      rows.filter((cells, index) => cells === this.#rows[index]),
+    );
+  }
+
+  /** A row that went and one with its key that came are an update. */
+  #pair(gone: Cells[], come: Cells[]): void {
+    const key = this.#fields.filter(({ flags }) => flags?.includes("pk"));
+    const keyOf = (cells: Cells) =>
+      key.length > 0
+        ? JSON.stringify(key.map(({ index }) => cells[index]))
+        : cells;
+    const unpaired = Map.groupBy(gone, keyOf);
+    for (const cells of come) {
+      const old = unpaired.get(keyOf(cells))?.shift();
+      this.#note(old ? "update" : "insert", cells, old);
+    }
+    for (const cells of [...unpaired.values()].flat())
+      this.#note("delete", cells);
+  }
+
+  #note(kind: Change["kind"], cells: Cells, old?: Cells): void {
+    if (this.#state.status === "loading") return;
+    this.#state.changes += 1;
+    const change = {
+      id: this.#state.changes,
+      at: Date.now(),
+      fields: this.#fields,
+      kind,
+      cells,
+      old,
+    };
+    this.#lastChanges.set(cells, change);
+    this.#log.push(change);
+  }
+
+  #tell(news: Partial<WatchState>): void {
+    Object.assign(this.#state, news);
+    this.#timer ??= window.setTimeout(() => {
+      this.#timer = undefined;
+      this.#log = this.#log.slice(-LOG_MAX);
+      this.shown.set({
+        ...this.#state,
+        set: { fields: this.#fields, rows: [...this.#rows] },
+        log: this.#log.toReversed(),
+      });
+    }, SHOWN_EVERY_MS);
+  }
+}

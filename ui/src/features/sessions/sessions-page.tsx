@@ -1,0 +1,139 @@
+import type { ReactNode } from "react";
+import { Button } from "~/components/button";
+import { SearchField } from "~/components/fields";
+import { LIST_ROWS_MAX, List } from "~/components/list";
+import { Badge, PageHeader, Section } from "~/components/page";
+import { StatementDialog } from "~/components/statement-dialog";
+import { Loaded } from "~/components/states";
+import { useDialog } from "~/components/use-dialog";
+import { useConnection } from "~/lib/connection";
+import { useDraft } from "~/lib/drafts";
+import { count, moment } from "~/lib/format";
+import { searching, useRows } from "~/lib/queries";
+import { quoted } from "~/lib/sql-text";
+
+type LiveQuery = Record<
+  | "live_id"
+  | "connection_id"
+  | "user_id"
+  | "query"
+  | "status"
+  | "changes"
+  | "queue_depth",
+  string
+>;
+type Session = Record<
+  "session_id" | "state" | "client_addr" | "opened_at" | "last_seen_at",
+  string
+> & { user_id: string | null };
+
+const EFFECTS = {
+  "live query": "Its client gets an error, and no more changes.",
+  session:
+    "The socket closes and its client may connect again. To keep somebody out, change their password or drop the account.",
+};
+
+export function Page(): ReactNode {
+  const { user, isAtLeast } = useConnection();
+  const [search, setSearch] = useDraft("search/sessions", "");
+  const options = { params: [search], everyMs: 2_000 };
+  const queries = useRows<LiveQuery>(
+    `SELECT * FROM system.live WHERE ${searching("user_id, query")} ORDER BY created_at DESC, live_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    options,
+  );
+  const sessions = useRows<Session>(
+    `SELECT * FROM system.sessions WHERE ${searching("user_id, client_addr")} ORDER BY opened_at DESC, session_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    options,
+  );
+  const { dialog, show, close } = useDialog();
+  const kill = (what: keyof typeof EFFECTS, id: string, owner: string | null) =>
+    (owner === user || isAtLeast("dba")) && (
+      <Button
+        label={`Kill ${what} ${id}`}
+        onClick={() =>
+          show(
+            <StatementDialog
+              title={`Kill ${what}`}
+              action="Kill"
+              isDangerous
+              sql={() => `KILL ${what.toUpperCase()} ${quoted(id)}`}
+              onClose={close}
+            >
+              <p>{EFFECTS[what]}</p>
+            </StatementDialog>,
+          )
+        }
+      >
+        Kill
+      </Button>
+    );
+  return (
+    <>
+      <PageHeader
+        title="Live queries and sessions"
+        about="Who is connected, and what they follow"
+      >
+        <SearchField
+          label="Search users and SQL"
+          value={search}
+          onChange={setSearch}
+        />
+      </PageHeader>
+      <div className="content">
+        <Section title="Live queries">
+          <Loaded query={queries}>
+            {(items) => (
+              <List
+                isSearched
+                label="Live queries"
+                items={items}
+                keyOf={(one) => one.live_id}
+                actions={(one) => kill("live query", one.live_id, one.user_id)}
+                empty="None. They appear when an app subscribes, or while Live is open in another window."
+                columns={{
+                  user: (one) => <strong>{one.user_id}</strong>,
+                  query: (one) => <code>{one.query}</code>,
+                  status: ({ status }) => (
+                    <Badge tone={status === "live" ? "good" : "warning"}>
+                      {status}
+                    </Badge>
+                  ),
+                  changes: (one) => count(one.changes),
+                  waiting: (one) => count(one.queue_depth),
+                  session: (one) => one.connection_id,
+                }}
+              />
+            )}
+          </Loaded>
+        </Section>
+        <Section title="Sessions">
+          <Loaded query={sessions}>
+            {(items) => (
+              <List
+                isSearched
+                label="Sessions"
+                items={items}
+                keyOf={(one) => one.session_id}
+                actions={(one) => kill("session", one.session_id, one.user_id)}
+                empty="No open socket matches. Change the search."
+                columns={{
+                  user: (one) => <strong>{one.user_id ?? "–"}</strong>,
+                  session: (one) => one.session_id,
+                  state: ({ state }) => (
+                    <Badge tone={state === "active" ? "good" : "warning"}>
+                      {state}
+                    </Badge>
+                  ),
+                  address: (one) => <code>{one.client_addr}</code>,
+                  opened: (one) => moment(one.opened_at),
+                  "last heard": (one) => moment(one.last_seen_at),
+                }}
+              />
+            )}
+          </Loaded>
+        </Section>
+      </div>
+      {dialog}
+    </>
+  );
+}

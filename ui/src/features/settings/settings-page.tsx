@@ -1,0 +1,74 @@
+import type { ReactNode } from "react";
+import { CheckField, SearchField } from "~/components/fields";
+import { List } from "~/components/list";
+import { Badge, PageHeader, Section } from "~/components/page";
+import { Loaded } from "~/components/states";
+import { useForm } from "~/lib/drafts";
+import { matches } from "~/lib/format";
+import { useRows } from "~/lib/queries";
+import "./settings.css";
+
+type Setting = Record<
+  "name" | "value" | "description" | "category" | "origin",
+  string
+>;
+
+export function Page(): ReactNode {
+  const settings = useRows<Setting>("SELECT * FROM system.settings");
+  const {
+    values: { search, onlyChanged },
+    bind,
+  } = useForm("settings", { search: "", onlyChanged: false });
+  const found = (settings.data ?? []).filter(
+    ({ name, description, origin }) =>
+      matches(search, name, description) &&
+      !(onlyChanged && origin === "default"),
+  );
+  return (
+    <>
+      <PageHeader
+        title="Settings"
+        about="Change them in server.toml or the environment, then restart"
+      >
+        <CheckField label="Only changed" {...bind("onlyChanged")} />
+        <SearchField label="Search settings" {...bind("search")} />
+      </PageHeader>
+      <div className="content settings">
+        <Loaded query={settings}>
+          {() =>
+            [
+              ...(found.length > 0
+                ? Map.groupBy(found, ({ category }) => category)
+                : new Map([["Settings", []]])),
+            ].map(([category, items]) => (
+              <Section key={category} title={category}>
+                <List
+                  label={category}
+                  items={items}
+                  keyOf={({ name }) => name}
+                  empty="No setting matches. Change the search."
+                  columns={{
+                    setting: ({ name, description }) => (
+                      <div>
+                        <strong>{name}</strong>
+                        <p className="muted">
+                          {description.replaceAll("`", "")}
+                        </p>
+                      </div>
+                    ),
+                    value: ({ value }) => <code>{value || "–"}</code>,
+                    "comes from": ({ origin }) => (
+                      <Badge tone={origin === "default" ? undefined : "info"}>
+                        {origin}
+                      </Badge>
+                    ),
+                  }}
+                />
+              </Section>
+            ))
+          }
+        </Loaded>
+      </div>
+    </>
+  );
+}

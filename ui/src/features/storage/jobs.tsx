@@ -1,0 +1,104 @@
+import type { KalamError } from "kalam-link";
+import type { ReactNode } from "react";
+import { Button } from "~/components/button";
+import { List } from "~/components/list";
+import { Badge, Section, type Tone } from "~/components/page";
+import { Loaded } from "~/components/states";
+import { moment } from "~/lib/format";
+import { notify } from "~/lib/notices";
+import { useChange, useRows } from "~/lib/queries";
+import { quoted } from "~/lib/sql-text";
+
+type Job = Record<
+  "job_id" | "job_type" | "status" | "parameters" | "message" | "created_at",
+  string
+> & {
+  progress: number;
+  error_message: string | null;
+  finished_at: string | null;
+};
+
+const TONES: Record<string, Tone> = {
+  running: "info",
+  completed: "good",
+  retrying: "warning",
+  failed: "bad",
+};
+
+export function JobButton({
+  verb,
+  subject,
+  sql,
+}: {
+  verb: string;
+  subject: string;
+  sql: string;
+}): ReactNode {
+  const { mutate, isPending } = useChange();
+  const onError = (error: Error) =>
+    notify(
+      (error as KalamError).code === "STATEMENT_TIMEOUT"
+        ? "The job goes on: see its progress under Jobs."
+        : error,
+    );
+  return (
+    <Button
+      label={`${verb} ${subject}`}
+      title={sql}
+      aria-busy={isPending}
+      onClick={() => isPending || mutate({ sql }, { onError })}
+    >
+      {verb}
+      {isPending && "…"}
+    </Button>
+  );
+}
+
+export function Jobs(): ReactNode {
+  const jobs = useRows<Job>(
+    "SELECT * FROM system.jobs ORDER BY finished_at IS NULL DESC, created_at DESC LIMIT 50",
+    { everyMs: 1_000 },
+  );
+  return (
+    <Section title="Newest jobs">
+      <Loaded query={jobs}>
+        {(items) => (
+          <List
+            label="Jobs"
+            items={items}
+            keyOf={(job) => job.job_id}
+            empty="None since the server started. Flush a table to see one."
+            columns={{
+              job: (job) => (
+                <span title={job.job_id}>
+                  <strong>{job.job_type}</strong>{" "}
+                  {Object.values(JSON.parse(job.parameters)).join(" ")}
+                </span>
+              ),
+              status: ({ status }) => (
+                <Badge tone={TONES[status]}>{status}</Badge>
+              ),
+              progress: (job) => (
+                <progress
+                  aria-label={`Progress of ${job.job_id}`}
+                  value={job.progress}
+                />
+              ),
+              result: (job) => job.error_message ?? job.message,
+              created: (job) => moment(job.created_at),
+            }}
+            actions={(job) =>
+              !job.finished_at && (
+                <JobButton
+                  verb="Cancel"
+                  subject={job.job_id}
+                  sql={`KILL JOB ${quoted(job.job_id)}`}
+                />
+              )
+            }
+          />
+        )}
+      </Loaded>
+    </Section>
+  );
+}

@@ -1,0 +1,106 @@
+import type { ReactNode } from "react";
+import { Link } from "wouter";
+import { Button } from "~/components/button";
+import { SearchField } from "~/components/fields";
+import { List } from "~/components/list";
+import { PageHeader, Section } from "~/components/page";
+import { Loaded } from "~/components/states";
+import { tablePath } from "~/lib/catalog";
+import { useDraft } from "~/lib/drafts";
+import { bytes, count, matches, plural } from "~/lib/format";
+import { useRows } from "~/lib/queries";
+import { tableName } from "~/lib/sql-text";
+import { JobButton, Jobs } from "./jobs";
+import { Storages } from "./storages";
+
+type Sizes = Record<
+  | "namespace_id"
+  | "table_name"
+  | "storage_id"
+  | "hot_rows"
+  | "hot_bytes"
+  | "cold_rows"
+  | "cold_bytes"
+  | "segments",
+  string
+>;
+
+const nameOf = (table: Sizes): string =>
+  tableName(table.namespace_id, table.table_name);
+
+function tier(rows: string, size: string): ReactNode {
+  return (
+    <span>
+      {plural(Number(rows), "row")} <small>· {bytes(size)}</small>
+    </span>
+  );
+}
+
+export function Page(): ReactNode {
+  const sizes = useRows<Sizes>(
+    "SELECT * FROM system.table_sizes ORDER BY namespace_id, table_name",
+  );
+  const [search, setSearch] = useDraft("search/storage", "");
+  return (
+    <>
+      <PageHeader
+        title="Storage and jobs"
+        about="Hot rows lie in RocksDB, cold ones in Parquet files"
+      >
+        <Button onClick={() => sizes.refetch()}>Count again</Button>
+      </PageHeader>
+      <div className="content">
+        <Section
+          title="Tables"
+          actions={
+            <SearchField
+              label="Search tables"
+              value={search}
+              onChange={setSearch}
+            />
+          }
+        >
+          <Loaded query={sizes}>
+            {(tables) => (
+              <List
+                isSearched
+                label="Tables"
+                items={tables.filter((table) => matches(search, nameOf(table)))}
+                keyOf={nameOf}
+                empty="No USER or SHARED table found. Create one under Data."
+                columns={{
+                  table: (table) => (
+                    <Link
+                      href={tablePath({
+                        namespace: table.namespace_id,
+                        name: table.table_name,
+                      })}
+                    >
+                      {nameOf(table)}
+                    </Link>
+                  ),
+                  hot: (table) => tier(table.hot_rows, table.hot_bytes),
+                  cold: (table) => tier(table.cold_rows, table.cold_bytes),
+                  segments: (table) => count(table.segments),
+                  storage: (table) => table.storage_id,
+                }}
+                actions={(table) =>
+                  ["Flush", "Compact"].map((verb) => (
+                    <JobButton
+                      key={verb}
+                      verb={verb}
+                      subject={nameOf(table)}
+                      sql={`STORAGE ${verb.toUpperCase()} TABLE ${nameOf(table)}`}
+                    />
+                  ))
+                }
+              />
+            )}
+          </Loaded>
+        </Section>
+        <Storages />
+        <Jobs />
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,133 @@
+// The last run of each tab. It lies in the query cache, so it goes on while another tab or screen is shown.
+import {
+  type QueryClient,
+  skipToken,
+  useQuery,
+  useQueryClient,
+} from "@tanstack/react-query";
+import { type KalamClient, KalamError } from "kalam-link";
+import { type RowSet, rowSetOf } from "~/lib/cells";
+import { useConnection } from "~/lib/connection";
+import { notify } from "~/lib/notices";
+import type { QueryTab } from "~/lib/open-queries";
+import { parameterValues } from "~/lib/parameters";
+import { type Excerpt, locate, type Mistake, POSITION } from "./mistakes";
+
+export interface Result extends RowSet {
+  message?: string;
+}
+
+export interface Ended {
+  kind: "ended";
+  /** The editor's text when it began. */
+  document: string;
+  results: Result[];
+  tookMs?: number;
+  error?: Error;
+  mistake?: Mistake;
+}
+
+export type Run =
+  | { kind: "running"; abort: AbortController }
+  | { kind: "cancelled" }
+  | Ended;
+
+/** These stay out of the history, and so does a script that would push all else out. */
+const SECRET = /\b(password|credentials)\b/i;
+const REMEMBERED_CHARS_MAX = 100_000;
+
+async function execute(
+  client: KalamClient,
+  document: string,
+  sent: Excerpt,
+  params: unknown[],
+  signal: AbortSignal,
+): Promise<Run> {
+  try {
+    const answer = await client.query(sent.sql, params, { signal });
+    return {
+      kind: "ended",
+      document,
+      tookMs: answer.took,
+      results: answer.results.map(({ message }, index) => ({
+        ...rowSetOf(answer, index),
+        message,
+      })),
+    };
+  } catch (error) {
+    if (signal.aborted) return { kind: "cancelled" };
+    if (!(error instanceof KalamError && error.status))
+      return { kind: "ended", document, results: [], error: error as Error };
+    const mistake = locate(
+      document,
+      sent,
+      await client.splitStatements(sent.sql),
+      error.message,
+    );
+    error.message = error.message.replace(POSITION, "");
+    return {
+      kind: "ended",
+      document,
+      error,
+      mistake,
+      results: error.results.map(({ schema = [], rows = [], message }) => ({
+        fields: schema,
+        rows,
+        message,
+      })),
+    };
+  }
+}
+
+function cancelRun(cache: QueryClient, tab: string): void {
+  const run = cache.getQueryData<Run>(["run", tab]);
+  if (run?.kind === "running") run.abort.abort();
+}
+
+export function forgetRun(cache: QueryClient, tab: string): void {
+  cancelRun(cache, tab);
+  cache.resetQueries({ queryKey: ["run", tab] });
+}
+
+export function useRun(tab: QueryTab): {
+  run?: Run;
+  start: (excerpt: Excerpt) => void;
+  cancel: () => void;
+} {
+  const { client } = useConnection();
+  const cache = useQueryClient();
+  const queryKey = ["run", tab.id];
+  const { data: run } = useQuery<Run>({
+    queryKey,
+    queryFn: skipToken,
+    gcTime: Infinity,
+    structuralSharing: false,
+  });
+  const start = async (sent: Excerpt) => {
+    if (
+      cache.getQueryData<Run>(queryKey)?.kind === "running" ||
+      sent.sql.trim() === ""
+    )
+      return;
+    const abort = new AbortController();
+    const params = parameterValues({ sql: sent.sql, params: tab.params });
+    cache.setQueryData<Run>(queryKey, { kind: "running", abort });
+    cache.setQueryData<Run>(
+      queryKey,
+      await execute(client, tab.sql, sent, params, abort.signal),
+    );
+    if (!SECRET.test(sent.sql) && sent.sql.length <= REMEMBERED_CHARS_MAX)
+      await client
+        .query("SAVE QUERY TO HISTORY AS $1 PARAMETERS $2", [
+          sent.sql,
+          JSON.stringify(params),
+        ])
+        .catch(({ message }: Error) =>
+          notify(`Not in the history: ${message}`),
+        );
+    cache.invalidateQueries({
+      predicate: ({ queryKey }) => queryKey[0] !== "run",
+    });
+  };
+  return { run, start, cancel: () => cancelRun(cache, tab.id) };
+}

@@ -1,0 +1,149 @@
+import type { EditorView } from "@codemirror/view";
+import {
+  ListTree,
+  Play,
+  Radio,
+  Save,
+  Square,
+  WandSparkles,
+} from "lucide-react";
+import { type ReactNode, useEffect, useRef } from "react";
+import { Button } from "~/components/button";
+import { SqlEditor } from "~/components/editor/sql-editor";
+import { useDialog } from "~/components/use-dialog";
+import { shortcutText, useCommands } from "~/lib/commands";
+import { useConnection } from "~/lib/connection";
+import { notify } from "~/lib/notices";
+import { type QueryTab, useWatchLive } from "~/lib/open-queries";
+import {
+  currentStatement,
+  format,
+  markMistake,
+  selectionOrAll,
+} from "./editing";
+import { SaveDialog } from "./library";
+import { Results } from "./results";
+import { useRun } from "./run";
+
+/** The editor and the results of one tab. */
+export function Workbench({
+  tab,
+  onChange,
+}: {
+  tab: QueryTab;
+  onChange: (changes: Partial<QueryTab>) => void;
+}): ReactNode {
+  const { client } = useConnection();
+  const view = useRef<EditorView>(null);
+  const { run, start, cancel } = useRun(tab);
+  const watchLive = useWatchLive();
+  const { dialog, show, close } = useDialog();
+  const editor = () => view.current as EditorView;
+  const statement = () => currentStatement(editor(), client);
+  const mistake =
+    run?.kind === "ended" && run.document === tab.sql ? run.mistake : undefined;
+  useEffect(() => markMistake(view.current as EditorView, mistake), [mistake]);
+
+  const isRunning = run?.kind === "running";
+  const main = isRunning
+    ? { name: "Cancel", keys: ".", icon: Square, run: cancel }
+    : {
+        name: "Run",
+        keys: "Enter",
+        icon: Play,
+        run: () => start(selectionOrAll(editor())),
+      };
+  const others = [
+    {
+      name: "Explain",
+      keys: "E",
+      icon: ListTree,
+      async run() {
+        const { sql, from } = await statement();
+        const prefix = /^(explain\b|$)/i.test(sql) ? "" : "EXPLAIN ANALYZE ";
+        start({ sql: prefix + sql, from: from - prefix.length });
+      },
+    },
+    {
+      name: "Watch live",
+      icon: Radio,
+      run: async () =>
+        watchLive({ sql: (await statement()).sql, params: tab.params }),
+    },
+    {
+      name: "Format",
+      keys: "Shift+F",
+      icon: WandSparkles,
+      run: () => format(editor()).catch(notify),
+    },
+    {
+      name: "Save",
+      keys: "S",
+      icon: Save,
+      run: () =>
+        show(
+          <SaveDialog
+            tab={tab}
+            onSaved={(name) => onChange({ name })}
+            onClose={close}
+          />,
+        ),
+    },
+  ];
+  useCommands([
+    main,
+    {
+      name: "Run statement at cursor",
+      keys: "Shift+Enter",
+      run: async () => start(await statement()),
+    },
+    ...others,
+  ]);
+
+  return (
+    <>
+      <SqlEditor view={view} query={tab} onChange={onChange} />
+      <div className="bar">
+        <Button
+          look={isRunning ? "danger" : "primary"}
+          icon={main.icon}
+          title={shortcutText(main.keys)}
+          onClick={main.run}
+        >
+          {main.name}
+        </Button>
+        {others.map(({ name, keys, icon, run }) => (
+          <Button
+            key={name}
+            look="quiet"
+            icon={icon}
+            title={keys && shortcutText(keys)}
+            onClick={run}
+          >
+            {name}
+          </Button>
+        ))}
+      </div>
+      <Results
+        run={run}
+        name={tab.name}
+        errorAction={
+          mistake && (
+            <Button
+              onClick={() => {
+                editor().dispatch({
+                  selection: { anchor: mistake.from },
+                  scrollIntoView: true,
+                });
+                editor().focus();
+              }}
+            >
+              Go to line {mistake.line}, column {mistake.column}
+            </Button>
+          )
+        }
+      />
+      {dialog}
+    </>
+  );
+}

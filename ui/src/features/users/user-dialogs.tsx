@@ -1,0 +1,111 @@
+// Passwords go to the server as parameters, and into no draft.
+import { type ReactNode, useState } from "react";
+import { SelectField, TextField } from "~/components/fields";
+import {
+  type Closable,
+  required,
+  StatementDialog,
+} from "~/components/statement-dialog";
+import { ROLES, type Role, useConnection } from "~/lib/connection";
+import { useForm } from "~/lib/drafts";
+import { quoted } from "~/lib/sql-text";
+
+const RIGHTS: Record<Role, string> = {
+  user: "Reads and writes their own rows.",
+  service: "Also uses shared tables, creates tables and acts for users.",
+  dba: "Also manages tables, accounts and storage.",
+  system: "May do everything.",
+};
+
+function RoleField(props: {
+  value: Role;
+  onChange: (role: Role) => void;
+}): ReactNode {
+  return (
+    <SelectField
+      label="Role"
+      hint={RIGHTS[props.value]}
+      options={ROLES.filter(useConnection().isAtLeast)}
+      {...props}
+    />
+  );
+}
+
+function PasswordField(props: {
+  value: string;
+  onChange: (password: string) => void;
+}): ReactNode {
+  return (
+    <TextField
+      label="Password"
+      hint="At least 8 characters."
+      type="password"
+      autoComplete="new-password"
+      required
+      {...props}
+    />
+  );
+}
+
+export function CreateUserDialog({ onClose }: Closable): ReactNode {
+  const {
+    values: { name, role, email },
+    bind,
+    forget,
+  } = useForm("new-user", { name: "", role: "user" as Role, email: "" });
+  const [password, setPassword] = useState("");
+  const sql = () =>
+    `CREATE USER ${quoted(required(name, "a name"))} WITH PASSWORD $1 ROLE ${role}${email.trim() && ` EMAIL ${quoted(email.trim())}`}`;
+  return (
+    <StatementDialog
+      title="New user"
+      action="Create user"
+      sql={sql}
+      params={[password]}
+      onDone={forget}
+      onClose={onClose}
+    >
+      <TextField label="Name" {...bind("name")} />
+      <PasswordField value={password} onChange={setPassword} />
+      <RoleField {...bind("role")} />
+      <TextField label="Email" placeholder="Optional" {...bind("email")} />
+    </StatementDialog>
+  );
+}
+
+export function RoleDialog({
+  user,
+  role,
+  onClose,
+}: Closable & { user: string; role: Role }): ReactNode {
+  const [chosen, choose] = useState(role);
+  return (
+    <StatementDialog
+      title={`Role of ${user}`}
+      action="Change role"
+      sql={() => `ALTER USER ${quoted(user)} SET ROLE ${chosen}`}
+      onClose={onClose}
+    >
+      <RoleField value={chosen} onChange={choose} />
+    </StatementDialog>
+  );
+}
+
+export function PasswordDialog({
+  user,
+  onClose,
+}: Closable & { user: string }): ReactNode {
+  const [password, setPassword] = useState("");
+  return (
+    <StatementDialog
+      title={`Password of ${user}`}
+      action="Change password"
+      sql={() => `ALTER USER ${quoted(user)} SET PASSWORD $1`}
+      params={[password]}
+      onClose={onClose}
+    >
+      <PasswordField value={password} onChange={setPassword} />
+      <p className="muted">All sessions of the account end.</p>
+    </StatementDialog>
+  );
+}

@@ -1,0 +1,137 @@
+import { Plus } from "lucide-react";
+import type { ReactNode } from "react";
+import { Button } from "~/components/button";
+import { SearchField } from "~/components/fields";
+import { LIST_ROWS_MAX, List } from "~/components/list";
+import { Badge, PageHeader } from "~/components/page";
+import { StatementDialog } from "~/components/statement-dialog";
+import { Loaded } from "~/components/states";
+import { useDialog } from "~/components/use-dialog";
+import { useCommands } from "~/lib/commands";
+import { type Role, useConnection } from "~/lib/connection";
+import { useDraft } from "~/lib/drafts";
+import { moment } from "~/lib/format";
+import { searching, useRows } from "~/lib/queries";
+import { quoted } from "~/lib/sql-text";
+import { CreateUserDialog, PasswordDialog, RoleDialog } from "./user-dialogs";
+
+interface Account {
+  user_id: string;
+  role: Role;
+  email: string | null;
+  auth_type: string;
+  last_seen: string | null;
+  deleted_at: string | null;
+  locked_until: string | null;
+}
+
+export function Page(): ReactNode {
+  const { isAtLeast } = useConnection();
+  const [search, setSearch] = useDraft("search/users", "");
+  const accounts = useRows<Account>(
+    `SELECT * FROM system.users WHERE ${searching("user_id, email, role")} ORDER BY user_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    { params: [search] },
+  );
+  const { dialog, show, close } = useDialog();
+  const create = () => show(<CreateUserDialog onClose={close} />);
+  useCommands([{ name: "New user", run: create }]);
+
+  const actions = ({ user_id: user, role, deleted_at }: Account) => {
+    const verb = deleted_at ? "Restore" : "Drop";
+    const confirm = (
+      <StatementDialog
+        title={`${verb} ${user}`}
+        action={verb}
+        isDangerous={!deleted_at}
+        sql={() => `${verb.toUpperCase()} USER ${quoted(user)}`}
+        onClose={close}
+      >
+        <p>
+          {deleted_at
+            ? "The account gets its rows and its password back."
+            : "The account is signed out at once. You can restore it until its rows are purged."}
+        </p>
+      </StatementDialog>
+    );
+    return (
+      isAtLeast(role) && (
+        <>
+          {!deleted_at && (
+            <>
+              <Button
+                label={`Role of ${user}`}
+                disabled={user === "root"}
+                onClick={() =>
+                  show(<RoleDialog user={user} role={role} onClose={close} />)
+                }
+              >
+                Role
+              </Button>
+              <Button
+                label={`Password of ${user}`}
+                onClick={() =>
+                  show(<PasswordDialog user={user} onClose={close} />)
+                }
+              >
+                Password
+              </Button>
+            </>
+          )}
+          <Button
+            label={`${verb} ${user}`}
+            disabled={user === "root"}
+            onClick={() => show(confirm)}
+          >
+            {verb}
+          </Button>
+        </>
+      )
+    );
+  };
+  return (
+    <>
+      <PageHeader title="Users" about="Accounts and their roles">
+        <SearchField label="Search users" value={search} onChange={setSearch} />
+        <Button look="primary" icon={Plus} onClick={create}>
+          New user
+        </Button>
+      </PageHeader>
+      <div className="content">
+        <div className="card">
+          <Loaded query={accounts}>
+            {(items) => (
+              <List
+                isSearched
+                label="Accounts"
+                items={items}
+                keyOf={(account) => account.user_id}
+                actions={actions}
+                empty="No account matches. Change the search."
+                columns={{
+                  name: (account) => <strong>{account.user_id}</strong>,
+                  role: ({ role }) => (
+                    <Badge tone={role === "user" ? undefined : "info"}>
+                      {role}
+                    </Badge>
+                  ),
+                  email: (account) => account.email ?? "–",
+                  "signs in by": (account) => account.auth_type,
+                  "last seen": (account) => moment(account.last_seen),
+                  state: ({ deleted_at, locked_until }) =>
+                    deleted_at ? (
+                      <Badge tone="bad">dropped</Badge>
+                    ) : locked_until ? (
+                      <Badge tone="warning">locked</Badge>
+                    ) : (
+                      <Badge tone="good">active</Badge>
+                    ),
+                }}
+              />
+            )}
+          </Loaded>
+        </div>
+      </div>
+      {dialog}
+    </>
+  );
+}

@@ -1,0 +1,75 @@
+// The namespaces, tables and columns that the user may see.
+import { type UseQueryResult, useQuery } from "@tanstack/react-query";
+import type { KalamClient } from "kalam-link";
+import { useConnection } from "./connection";
+import { identifier, tableName } from "./sql-text";
+
+export interface Table {
+  namespace: string;
+  name: string;
+  /** The full name, as SQL writes it. */
+  id: string;
+  kind: "USER" | "SHARED" | "STREAM" | "VIEW" | "SYSTEM VIEW";
+  columns: { name: string; type: string }[];
+}
+
+export interface Namespace {
+  name: string;
+  isBuiltIn: boolean;
+  tables: Table[];
+}
+
+const BUILT_IN = ["system", "information_schema"];
+const REFRESH_MS = 10_000;
+const STATEMENTS_AT_ONCE = 500;
+
+async function readCatalog(client: KalamClient): Promise<Namespace[]> {
+  const answer =
+    await client.query(`SELECT schema_name AS name FROM information_schema.schemata ORDER BY 1;
+    SELECT table_schema || '.' || table_name AS owner, column_name AS name, data_type AS type FROM information_schema.columns ORDER BY ordinal_position`);
+  const columns = Map.groupBy(
+    answer.rows<{ owner: string; name: string; type: string }>(1),
+    ({ owner }) => owner,
+  );
+  const names = answer.rows<{ name: string }>(0).map(({ name }) => name);
+  const namespaces: Namespace[] = [];
+  while (names.length > 0) {
+    const some = names.splice(0, STATEMENTS_AT_ONCE);
+    const shown = await client.query(
+      some.map((name) => `SHOW TABLES IN ${identifier(name)}`).join(";"),
+    );
+    for (const [index, namespace] of some.entries()) {
+      const tables = shown
+        .rows<{ table_name: string; table_type: Table["kind"] }>(index)
+        .map(({ table_name: name, table_type: kind }) => ({
+          namespace,
+          name,
+          kind,
+          id: tableName(namespace, name),
+          columns: columns.get(`${namespace}.${name}`) ?? [],
+        }));
+      namespaces.push({
+        name: namespace,
+        isBuiltIn: BUILT_IN.includes(namespace),
+        tables,
+      });
+    }
+  }
+  return namespaces.sort((a, b) => Number(a.isBuiltIn) - Number(b.isBuiltIn));
+}
+
+export function useCatalog(): UseQueryResult<Namespace[]> {
+  const { client } = useConnection();
+  return useQuery({
+    queryKey: ["catalog"],
+    queryFn: () => readCatalog(client),
+    refetchInterval: REFRESH_MS,
+  });
+}
+
+export function tablePath({
+  namespace,
+  name,
+}: Pick<Table, "namespace" | "name">): string {
+  return `/data/${namespace}/${name}`;
+}

@@ -1,0 +1,80 @@
+// Cells as the wire has them, and the one text of each: shown, edited, exported and read back.
+import type { DataType, Field, QueryAnswer } from "kalam-link";
+
+export type Cells = readonly unknown[];
+
+export interface RowSet {
+  fields: readonly Field[];
+  rows: readonly Cells[];
+}
+
+const DAY_MS = 86_400_000;
+
+export function rowSetOf(answer: QueryAnswer, statement = 0): RowSet {
+  const { schema: fields = [], rows = [] } = answer.results[statement] ?? {};
+  for (const { name, index, data_type } of fields) {
+    const isRounded = (cells: Cells) =>
+      Math.abs(cells[index] as number) > Number.MAX_SAFE_INTEGER;
+    if (
+      (data_type !== "Timestamp" && data_type !== "DateTime") ||
+      !rows.some(isRounded)
+    )
+      continue;
+    // A number does not hold the microseconds of the year 9999; the client's objects have them as text.
+    const namesakes = fields
+      .slice(0, index)
+      .filter((field) => field.name === name).length;
+    const exact = answer.rows(statement);
+    for (const [at, cells] of rows.entries())
+      cells[index] = exact[at]?.[namesakes ? `${name}_${namesakes + 1}` : name];
+  }
+  return { fields, rows };
+}
+
+export function typeName(type: DataType): string {
+  if (typeof type === "string") return type.toUpperCase();
+  return "Decimal" in type
+    ? `DECIMAL(${type.Decimal.precision},${type.Decimal.scale})`
+    : `EMBEDDING(${type.Embedding})`;
+}
+
+/** `2026-01-31 12:30:00.25`, of microseconds since 1970 or of ISO 8601. */
+export function timestampText(cell: number | bigint | string): string {
+  if (typeof cell === "string")
+    return cell.replace("T", " ").replace(/\.?0*Z$/, "");
+  const micros = ((BigInt(cell) % 1000n) + 1000n) % 1000n;
+  const iso: string | null = new Date(
+    Number((BigInt(cell) - micros) / 1000n),
+  ).toJSON();
+  return iso
+    ? timestampText(iso.replace("Z", `${String(micros).padStart(3, "0")}Z`))
+    : String(cell);
+}
+
+export function hex(bytes: Iterable<number>, separator = ""): string {
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(
+    separator,
+  );
+}
+
+/** `null` for NULL. */
+export function cellText(cell: unknown, type: DataType): string | null {
+  if (cell === null || cell === undefined) return null;
+  switch (type) {
+    case "Timestamp":
+      return timestampText(cell as number);
+    case "DateTime":
+      return `${timestampText(cell as number)}Z`;
+    case "Time":
+      return timestampText(cell as number).slice("1970-01-01 ".length);
+    case "Date":
+      return (
+        new Date((cell as number) * DAY_MS).toJSON()?.split("T")[0] ??
+        String(cell)
+      );
+    case "Bytes":
+      return `\\x${hex(cell as number[])}`;
+    default:
+      return typeof cell === "object" ? JSON.stringify(cell) : String(cell);
+  }
+}

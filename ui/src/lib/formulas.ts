@@ -1,0 +1,11 @@
+// Text that a spreadsheet would run as a formula. An apostrophe before it keeps it text there, as in `kalam export --excel`.
+
+const FORMULA = /^[' ]*[=+\-@\t\r\n]/;
+
+export function guarded(text: string): string {
+  return FORMULA.test(text) ? `'${text}` : text;
+}
+
+export function unguarded(text: string): string {
+  return text.startsWith("'") && FORMULA.test(text) ? text.slice(1) : text;
+}

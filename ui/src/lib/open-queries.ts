@@ -1,0 +1,75 @@
+// The queries that are open in SQL Studio and in Live. Other screens hand theirs over here.
+import { useLocation } from "wouter";
+import { type Form, useDraft, useForm } from "./drafts";
+import type { QueryText } from "./parameters";
+
+export interface QueryTab extends QueryText {
+  id: string;
+  name: string;
+}
+
+export interface QueryTabs {
+  tabs: QueryTab[];
+  active: QueryTab;
+  /** Shows it in SQL Studio. */
+  open: (query?: Partial<Omit<QueryTab, "id">>) => void;
+  select: (id: string) => void;
+  change: (id: string, changes: Partial<QueryTab>) => void;
+  close: (id: string) => void;
+}
+
+const EMPTY: QueryTab = { id: "first", name: "Query 1", sql: "", params: [] };
+
+export function useQueryTabs(): QueryTabs {
+  const [stored, setTabs] = useDraft<QueryTab[]>("tabs", []);
+  const [activeId, select] = useDraft("active-tab", EMPTY.id);
+  const [path, navigate] = useLocation();
+  const orEmpty = (tabs: QueryTab[]) => (tabs.length > 0 ? tabs : [EMPTY]);
+  const tabs = orEmpty(stored);
+  return {
+    tabs,
+    active: tabs.find(({ id }) => id === activeId) ?? tabs.at(-1) ?? EMPTY,
+    select,
+    open(query = {}) {
+      let number = tabs.length + 1;
+      while (tabs.some(({ name }) => name === `Query ${number}`)) number += 1;
+      const known = tabs.find(
+        ({ name, sql }) => name === query.name && sql === query.sql,
+      );
+      const tab = known ?? {
+        ...EMPTY,
+        name: `Query ${number}`,
+        ...query,
+        id: Math.random().toString(36).slice(2),
+      };
+      if (!known) setTabs([...tabs, tab]);
+      select(tab.id);
+      if (path !== "/sql") navigate("/sql");
+    },
+    change: (id, changes) =>
+      setTabs((tabs) =>
+        orEmpty(tabs).map((tab) =>
+          tab.id === id ? { ...tab, ...changes } : tab,
+        ),
+      ),
+    close: (id) => setTabs(tabs.filter((tab) => tab.id !== id)),
+  };
+}
+
+/** What the editor of Live holds, and the query that is being watched. */
+export function useLiveForm(): Form<QueryText & { watched: QueryText | null }> {
+  return useForm("live", {
+    sql: "",
+    params: [] as string[],
+    watched: null as QueryText | null,
+  });
+}
+
+export function useWatchLive(): (query: QueryText) => void {
+  const { set } = useLiveForm();
+  const [, navigate] = useLocation();
+  return (query) => {
+    set({ ...query, watched: query });
+    navigate("/live");
+  };
+}

@@ -1,0 +1,62 @@
+// Names and values as SQL writes them. Whatever a user typed or stored gets into a statement through these, or as a parameter.
+
+/** Words that mean something else where a name may stand. */
+const RESERVED = new Set(
+  `all and any array as asc between both by case cast check column constraint create cross current_catalog current_date
+  current_schema current_time current_timestamp current_user default desc distinct else end except exists false fetch for foreign from full group having
+  if in index inner intersect interval into is join key lateral left like limit localtime localtimestamp natural not null offset on only or order outer
+  primary references returning right select session_user set some struct table then to top trim true union unique user using values when where window with`.split(
+    /\s+/,
+  ),
+);
+
+const NUMBER = /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i;
+
+export function identifier(name: string): string {
+  return /^[a-z_][a-z0-9_]*$/.test(name) && !RESERVED.has(name)
+    ? name
+    : `"${name.replaceAll('"', '""')}"`;
+}
+
+export function quoted(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`;
+}
+
+export function isTextType(type: string): boolean {
+  return /^(TEXT|VARCHAR)/.test(type);
+}
+
+export function isNumberType(type: string): boolean {
+  return /^(SMALLINT|INT|BIGINT|FLOAT|DOUBLE|DECIMAL)/.test(type);
+}
+
+/** The text of a cell as a value of an SQL type. Throws if it is none; times, JSON and ranges are the server's to check. */
+export function literal(text: string | null, type: string): string {
+  if (text === null) return "NULL";
+  if (isTextType(type)) return quoted(text);
+  const bare = text.trim();
+  const refuse = (expected: string) =>
+    new Error(`“${bare.slice(0, 40)}” is not ${expected}`);
+  if (isNumberType(type)) {
+    if (NUMBER.test(bare))
+      return type.endsWith("INT") ? bare.replace(/(?<=\d)\.0*$/, "") : bare;
+    if (/^(NaN|-?Infinity)$/.test(bare)) return `CAST('${bare}' AS ${type})`;
+    throw refuse("a number like 1234.5");
+  }
+  if (type === "BOOLEAN") {
+    if (/^(true|t|yes|y|1)$/i.test(bare)) return "TRUE";
+    if (/^(false|f|no|n|0)$/i.test(bare)) return "FALSE";
+    throw refuse("true or false");
+  }
+  if (type === "BYTES") {
+    const digits = bare.replace(/^[\\0]x/, "");
+    if (digits.length % 2 === 0 && !/[^\da-f]/i.test(digits))
+      return `X'${digits}'`;
+    throw refuse("hexadecimal like \\x00ff");
+  }
+  return quoted(bare);
+}
+
+export function tableName(namespace: string, name: string): string {
+  return `${namespace === "default" ? namespace : identifier(namespace)}.${identifier(name)}`;
+}

@@ -1,0 +1,22 @@
+import { Store } from "./store";
+
+const KEY = "kalam-theme";
+const system = matchMedia("(prefers-color-scheme: dark)");
+
+/** `dark` or `light`: the system's, until somebody chooses. */
+export const theme = new Store("light");
+
+function apply(): void {
+  const chosen =
+    localStorage.getItem(KEY) ?? (system.matches ? "dark" : "light");
+  document.documentElement.style.colorScheme = chosen;
+  theme.set(chosen);
+}
+
+export function toggleTheme(): void {
+  localStorage.setItem(KEY, theme.get() === "dark" ? "light" : "dark");
+  apply();
+}
+
+system.addEventListener("change", apply);
+apply();

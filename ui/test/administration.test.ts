@@ -1,0 +1,178 @@
+import { expect, test } from "vitest";
+import { CHAT } from "./support/chat";
+import { PASSWORD, World } from "./support/world";
+
+const world = new World(CHAT);
+
+test("users are created, changed, dropped and restored, and the logs tell", async () => {
+  const root = await world.visit("/users");
+  const stored = () =>
+    world.cells(
+      "SELECT role, email, deleted_at IS NULL FROM system.users WHERE user_id = 'o''neil'",
+    );
+  await root.press("New user");
+  await root.fill({
+    Name: "o'neil",
+    Password: PASSWORD,
+    Email: "neil@example.com",
+  });
+  await root.confirm("Create user", "CREATE USER 'o''neil' WITH PASSWORD $1");
+  await root.press("Role of o'neil");
+  await root.fill({ Role: "service" });
+  await root.confirm("Change role", "SET ROLE service");
+  await root.press("Password of o'neil");
+  await root.fill({ Password: "Another-123456" });
+  await root.confirm("Change password", "SET PASSWORD $1");
+  await root.press("Drop o'neil");
+  await root.confirm("Drop", "DROP USER");
+  expect(await stored()).toEqual([["service", "neil@example.com", false]]);
+  await root.inspect("users");
+  await root.press("Restore o'neil");
+  await root.confirm("Restore", "RESTORE USER");
+  expect(
+    await world
+      .client("o'neil", "Another-123456")
+      .queryOne("SELECT CURRENT_USER() AS me"),
+  ).toEqual({ me: "o'neil" });
+  expect(
+    await root.page.evaluate(() =>
+      JSON.stringify([localStorage, sessionStorage]),
+    ),
+  ).not.toContain("-123456");
+
+  await root.press("Logs", "link");
+  await root.sees("DROP_USER");
+  await root.inspect("logs");
+  await root.fill({ "Search the log": "restore" });
+  await expect
+    .poll(async () => (await root.rows()).map((cells) => cells.slice(1, 4)))
+    .toEqual([["root", "RESTORE_USER", "o'neil"]]);
+  await root.fill({ "Search the log": "started" });
+  await root.press("Server log");
+  await root.sees(`started address=${new URL(world.server.url).host}`);
+});
+
+test("live queries and sessions are killed", async () => {
+  const alice = world.client("alice");
+  alice.setAutoReconnect(false);
+  const [killed, other] = [
+    alice.live("SELECT * FROM chat.rooms"),
+    alice.live("SELECT * FROM chat.messages ORDER BY id DESC LIMIT 50"),
+  ];
+  await Promise.all([killed.ready(), other.ready()]);
+  const [[query, session] = []] = await world.cells(
+    "SELECT live_id, connection_id FROM system.live WHERE table_name = 'rooms'",
+  );
+  const root = await world.visit("/sessions");
+  await root.sees("LIMIT 50");
+  await root.inspect("sessions");
+  await root.press(`Kill live query ${query}`);
+  await root.confirm("Kill", "KILL LIVE QUERY");
+  await expect.poll(() => killed.error?.code).toBe("SUBSCRIPTION_KILLED");
+  const [[ofRoot] = []] = await world.cells(
+    "SELECT session_id FROM system.sessions WHERE user_id = 'root'",
+  );
+  await expect(alice.query(`KILL SESSION '${ofRoot}'`)).rejects.toMatchObject({
+    code: "NOT_FOUND",
+  });
+  await root.press(`Kill session ${session}`);
+  await root.confirm("Kill", "KILL SESSION");
+  await expect
+    .poll(() =>
+      world.cells("SELECT * FROM system.sessions WHERE user_id = 'alice'"),
+    )
+    .toEqual([]);
+  await alice.disconnect();
+});
+
+test("a table is flushed and compacted, a storage checked", async () => {
+  await world
+    .client("alice")
+    .query("INSERT INTO chat.messages (id) VALUES (1)");
+  const sizes = () =>
+    expect.poll(() =>
+      world.cells(
+        "SELECT hot_rows, cold_rows, segments FROM system.table_sizes WHERE table_name = 'messages'",
+      ),
+    );
+  const root = await world.visit("/storage");
+  await root.sees("251 rows");
+  await root.press("Flush chat.messages");
+  await sizes().toEqual([["0", "251", "2"]]);
+  await world.root.query(
+    "UPDATE chat.messages SET body = 'edited' WHERE id < 100; STORAGE FLUSH TABLE chat.messages",
+  );
+  await root.press("Compact chat.messages");
+  await root.page
+    .getByRole("row", { name: /^compact.*completed/ })
+    .locator("progress[value='1']")
+    .first()
+    .waitFor();
+  await sizes().toEqual([["0", "251", "2"]]);
+  await root.press("Check local");
+  await root.sees("healthy");
+  await root.inspect("storage");
+});
+
+test("settings, the API and metrics are those of this server", async () => {
+  const root = await world.visit("/settings");
+  await root.sees("server.host");
+  await root.inspect("settings");
+  await root.press("Only changed", "checkbox");
+  await root.page
+    .getByRole("row", { name: /server\.port.* 0 environment/ })
+    .waitFor();
+  expect(await root.page.locator("main").textContent()).not.toMatch(
+    new RegExp(`server\\.host|${world.server.password}`),
+  );
+
+  await root.command("Go to API");
+  await root.reach(root.page.locator("summary", { hasText: "/v1/api/sql" }));
+  await root.keys("Enter");
+  await root.sees("namespace_id");
+  await root.inspect("api");
+
+  await root.press("Metrics", "link");
+  await root.press("5 min");
+  await expect
+    .poll(async () => {
+      await world.root.query(
+        "UPDATE chat.messages SET room_id = 2 WHERE id < 20",
+      );
+      return (await root.page.locator(".newest").allInnerTexts()).filter(
+        (text) => /[1-9]/.test(text),
+      ).length;
+    })
+    .toBe(6);
+  await root.inspect("metrics");
+  await root.keys("Control+K");
+  await root.sees("Go to Live");
+  await root.inspect("palette");
+  await root.keys("Escape");
+  await root.command("Switch dark and light");
+  await root.page.reload();
+  await expect
+    .poll(() =>
+      root.page.evaluate(() => document.documentElement.style.colorScheme),
+    )
+    .toBe("dark");
+});
+
+test("a user has their own rows and no screens of administrators, also behind the menu of a phone", async () => {
+  await world
+    .client("alice")
+    .query("INSERT INTO chat.messages (id) VALUES (1) ON CONFLICT DO NOTHING");
+  const alice = await world.visit("/users", "alice");
+  await alice.sees("No such screen for your role");
+  expect(
+    await alice.field("Screens").getByRole("link").allInnerTexts(),
+  ).toEqual(["SQL Studio", "Live", "Data", "Sessions", "API"]);
+  await alice.page.setViewportSize({ width: 390, height: 800 });
+  await alice.press("Menu");
+  await alice.press("Data", "link");
+  await alice.press("messages user", "link");
+  await alice.sees(/^Rows 1–1$/);
+  expect(await alice.page.locator("main").textContent()).not.toMatch(
+    /invoices|View as user/,
+  );
+});

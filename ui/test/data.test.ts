@@ -1,0 +1,161 @@
+import { expect, test } from "vitest";
+import { CHAT } from "./support/chat";
+import { World } from "./support/world";
+
+const world = new World(CHAT);
+
+test("pages, sorts and filters", async () => {
+  const root = await world.visit("/data");
+  const firstId = () => expect.poll(async () => (await root.rows())[0]?.[0]);
+  await root.press("messages user", "link");
+  await root.sees("Rows 1–200");
+  await root.inspect("data");
+  await root.press("Next page");
+  await firstId().toBe("201");
+  await root.press("id bigint");
+  await firstId().toBe("1");
+  await root.press("id bigint");
+  await firstId().toBe("250");
+  await root.fill({
+    "Filter column": "body",
+    "Filter operator": "contains",
+    "Filter value": "LUNCH",
+  });
+  await root.keys("Enter");
+  await firstId().toBe("247");
+  await root.fill({ "Filter value": "%" });
+  await root.keys("Enter");
+  await root.sees("Remove a filter");
+  await root.press(/^Remove filter/);
+  await root.press("Open in SQL Studio");
+  await root.press("Run");
+  await root.sees("36 rows");
+});
+
+test("inserts, edits and deletes as another user, each after showing its SQL", async () => {
+  const root = await world.visit("/data/chat/messages");
+  const stored = () =>
+    world.cells(
+      "EXECUTE AS USER 'alice' (SELECT id, author, body FROM chat.messages ORDER BY id)",
+    );
+  await root.fill({ "View as user": "alice" });
+  await root.keys("Enter");
+  await root.sees("No rows");
+  for (const id of ["1", "2", "3"]) {
+    await root.press("Insert row");
+    await root.fill({ id, author: "alice", body: "'); DROP TABLE x; --\\" });
+    if (id === "1") await root.inspect("insert");
+    await root.confirm(
+      "Insert",
+      "EXECUTE AS USER 'alice' (INSERT INTO chat.messages",
+    );
+  }
+  await root.sees("Rows 1–3");
+  await root.inGrid("End", "ArrowLeft", "Enter");
+  await root.page.keyboard.type("first line");
+  await root.keys("Shift+Enter", "2", "Enter");
+  expect((await stored())[0]).toEqual(["1", "alice", "'); DROP TABLE x; --\\"]);
+  await root.confirm("Update", "SET body = 'first line");
+  await root.page.getByRole("gridcell", { name: "alice" }).first().dblclick();
+  await root.keys("Enter");
+  await root.press("Set to NULL", "checkbox");
+  await root.confirm("Update", "SET author = NULL");
+  await root.inGrid("ArrowDown", "Space", "ArrowDown", "Space", "Delete");
+  await root.confirm("Delete", /WHERE id = 2\s+OR id = 3/);
+  expect(await stored()).toEqual([["1", null, "first line\n2"]]);
+  await root.press("Back to my rows");
+  await root.sees("Rows 1–200");
+});
+
+test("deletes one of two equal events of a STREAM table", async () => {
+  await world.root.query(
+    "INSERT INTO chat.typing VALUES (1, 'mei'), (1, 'mei')",
+  );
+  const root = await world.visit("/data/chat/typing");
+  await root.inGrid("Delete");
+  await root.confirm("Delete", "WHERE _seq =");
+  expect(await world.cells("SELECT * FROM chat.typing")).toEqual([[1, "mei"]]);
+});
+
+test("creates, alters and drops a table by form", async () => {
+  const root = await world.visit("/data");
+  await root.press("New table");
+  await root.fill({
+    "Table name": "orders",
+    Namespace: "shop",
+    Kind: "SHARED",
+    "Column name": "user",
+  });
+  await root.press("Add column");
+  await root.fill({ "Column name": "items", Type: "INT", Default: "1" });
+  await root.inspect("new-table");
+  await root.confirm("Create table", "CREATE SHARED TABLE shop.orders");
+  await root.press("Structure");
+  await root.press("Add column");
+  await root.fill({ "Column name": "Note" });
+  await root.confirm("Alter table", 'ADD COLUMN "Note" TEXT');
+  await root.press("Change items");
+  await root.fill({ "Column name": "pieces", Type: "BIGINT", Default: "2" });
+  await root.press("Not null", "checkbox");
+  await root.confirm("Alter table", "RENAME COLUMN items TO pieces");
+  await root.inspect("structure");
+  await root.press("Drop user");
+  await root.fill({ "Name to confirm": "user" });
+  await root.confirm("Drop", 'DROP COLUMN "user"');
+  await root.press("Options");
+  await root.fill({ "Access level": "PUBLIC", "Flush policy": "rows:500" });
+  await root.confirm("Alter table", "ACCESS_LEVEL = 'PUBLIC'");
+  expect(
+    (
+      await world.client("alice").query("DESCRIBE shop.orders")
+    ).results[0]?.rows?.slice(1),
+  ).toEqual([
+    ["pieces", "BIGINT", false, false, "2", 2],
+    ["Note", "TEXT", true, false, null, 3],
+  ]);
+  await root.press("Drop table");
+  await root.fill({ "Name to confirm": "orders" });
+  await root.confirm("Drop", "DROP TABLE shop.orders");
+  expect(await world.cells("SHOW TABLES IN shop")).toEqual([]);
+});
+
+test("a dropped file makes a table; one that does not fit writes nothing", async () => {
+  const root = await world.visit("/data");
+  const lines = Array.from(
+    { length: 8_000 },
+    (_, at) => `Zoë ${at},0${at},${at}.5,2026-01-31`,
+  );
+  await root.drop(
+    "People 2026.csv",
+    ["First Name,Zip,Score,Joined", ...lines].join("\n"),
+  );
+  await root.confirm("Create table", /zip TEXT,\s+score DOUBLE,\s+joined DATE/);
+  await root.sees("8,000 rows");
+  await root.inspect("import");
+  await root.confirm("Import", "INSERT INTO");
+
+  await root.drop("wrong.csv", "first_name,score,extra\na,1,x\nb,many,y");
+  await root.sees("Choose where “extra” goes");
+  await root.fill({ extra: "(leave out)" });
+  await root.sees("Row 2, score: “many” is not a number");
+  await root.keys("Escape");
+
+  const [chooser] = await Promise.all([
+    root.page.waitForEvent("filechooser"),
+    root.press("Import"),
+  ]);
+  await chooser.setFiles({
+    name: "excel.csv",
+    mimeType: "text/csv",
+    buffer: Buffer.from(
+      "Members;\r\n;\r\nFirst name;Score\nJürgen;-1,5\r\n",
+      "latin1",
+    ),
+  });
+  await root.confirm("Import", "Windows-1252");
+  expect(
+    await world.cells(
+      "SELECT count(*), min(first_name), min(score), min(zip) FROM people_2026",
+    ),
+  ).toEqual([["8001", "Jürgen", -1.5, "00"]]);
+});

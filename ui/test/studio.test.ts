@@ -1,0 +1,213 @@
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { CHAT } from "./support/chat";
+import { World } from "./support/world";
+
+const world = new World(CHAT, {
+  KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS: "600000",
+});
+
+test("completes from the schema, also of a table that was just created", async () => {
+  const root = await world.visit("/sql");
+  await root.run("CREATE TABLE chat.fresh (id INT PRIMARY KEY, mileage INT)");
+  await root.sees("created successfully");
+  for (const [typed, offered] of [
+    ["SELECT * FROM chat.fr", "fresh"],
+    ["SELECT * FROM chat.fresh WHERE mil", "mileage"],
+  ] as const) {
+    await root.fill({ SQL: typed });
+    await expect
+      .poll(
+        async () => {
+          const shown = await root.page.getByRole("option").allInnerTexts();
+          if (shown.length === 0) await root.keys("End", "Control+Space");
+          return shown.join();
+        },
+        { interval: 300 },
+      )
+      .toContain(offered);
+  }
+});
+
+test("runs several statements, a selection, the statement at the cursor and parameters, each tab its own", async () => {
+  const root = await world.visit("/sql");
+  await root.run("SELECT '😀;' AS a;\nSELECT 2 AS b");
+  await root.seesRows([["2"]]);
+  await root.press("Result 1");
+  await root.seesRows([["😀;"]]);
+  await root.reach(root.field("SQL"));
+  await root.keys("Control+End", "Control+Shift+Enter");
+  await root.seesRows([["2"]]);
+  await root.keys("Control+Home", "Shift+End", "Control+Enter");
+  await root.seesRows([["😀;"]]);
+  await root.press("New tab");
+  await root.fill({
+    SQL: "INSERT INTO chat.messages (id, body, room_id) VALUES ($1, $2, $3) -- not $4",
+    $1: "9007199254740993",
+    $2: "it's",
+    $3: "null",
+  });
+  await root.press("Run");
+  await root.sees("Inserted 1 row");
+  expect(
+    await world.cells(
+      "DELETE FROM chat.messages WHERE room_id IS NULL RETURNING id, body",
+    ),
+  ).toEqual([["9007199254740993", "it's"]]);
+  await root.press("Close Query 2");
+  await root.seesRows([["😀;"]]);
+  await root.command("Reopen closed tab");
+  expect(await root.field("$2").inputValue()).toBe("it's");
+});
+
+test("saved queries and history are in another browser, and not another user's; EXPLAIN is a tree", async () => {
+  const root = await world.visit("/sql");
+  await root.run("CREATE USER 'bob' WITH PASSWORD 'not-for-the-history'");
+  await root.sees("User 'bob' created");
+  const sql =
+    "-- Who writes where?\nSELECT r.name AS room, m.author, count(*) AS messages, max(m.sent_at) AS latest\nFROM chat.messages m\nJOIN chat.rooms r ON r.id = m.room_id\nWHERE m.id > $1\nGROUP BY r.name, m.author\nORDER BY messages DESC, latest DESC;";
+  await root.fill({ SQL: sql, $1: "20" });
+  await root.keys("Control+Enter", "Control+S");
+  await root.fill({ Name: "Busiest authors" });
+  await root.confirm("Save", "SAVE QUERY 'Busiest authors'");
+  expect(
+    await world.cells("SELECT query, parameters FROM system.saved_queries"),
+  ).toEqual([[sql, "[20]"]]);
+  expect(
+    (
+      await world.client("alice").query("SELECT * FROM system.saved_queries")
+    ).rows(),
+  ).toEqual([]);
+
+  const other = await world.visit("/sql");
+  await other.press(/^Busiest authors/);
+  await other.press("Run");
+  await other.sees("15 rows");
+  await other.inspect("studio");
+  await other.press("Delete Busiest authors");
+  await other.confirm("Delete", "DROP SAVED QUERY");
+  await other.press("History");
+  await other.press(/-- Who writes where/);
+  await other.press("Explain");
+  await other
+    .field("Plan")
+    .locator("li li li")
+    .getByText("HashJoin")
+    .first()
+    .waitFor();
+  await other.inspect("explain");
+  expect(
+    String(await world.cells("SELECT query FROM system.query_history")),
+  ).not.toContain("not-for-the-history");
+  await other.press("Clear history");
+  await other.confirm("Delete", "CLEAR QUERY HISTORY");
+  expect(
+    await world.cells(
+      "SELECT name FROM system.saved_queries UNION ALL SELECT name FROM system.query_history",
+    ),
+  ).toEqual([]);
+});
+
+test("formats, and shows an error with its place, its hint and the results before it", async () => {
+  const root = await world.visit("/sql");
+  root.expectedFailures = /status of 40[04]/;
+  await root.fill({ SQL: "select id,name from chat.rooms" });
+  await root.press("Format");
+  await expect
+    .poll(() => root.page.locator(".cm-line").allTextContents())
+    .toEqual(["SELECT", "  id,", "  name", "FROM", "  chat.rooms"]);
+  await root.run("SELECT 1;\nSELECT * FROM chat.mesages");
+  await root.sees("did you mean `chat.messages`?");
+  await root.seesRows([["1"]]);
+  await root.inspect("error");
+  await root.press("Go to line 2, column 20");
+  expect(await root.page.locator(".mistake").textContent()).toBe("mesages");
+  await root.fill({ SQL: "SELECT 1;\n\nSELECT '😀' frm wrong" });
+  await root.keys("Control+End", "Control+Shift+Enter");
+  await root.sees("Go to line 3, column 16");
+});
+
+test("cancel ends the statement on the server", async () => {
+  const root = await world.visit("/sql");
+  const metrics = async () =>
+    (await fetch(`${world.server.url}/metrics`)).text();
+  await root.run(
+    "SELECT sum(a.n * b.n % 7) FROM generate_series(1, 1000000) a(n), generate_series(1, 1000000) b(n)",
+  );
+  await expect.poll(metrics).toMatch(/^kalamdb_sql_running [1-9]/m);
+  await root.press("Cancel");
+  await root.sees("Cancelled");
+  await expect.poll(metrics).toMatch(/^kalamdb_sql_running 0/m);
+});
+
+test("a million rows scroll to their middle and their end", async () => {
+  const root = await world.visit("/sql");
+  await root.run(
+    "SELECT n, 'row ' || n AS label FROM generate_series(1, 1000000) AS numbers(n) ORDER BY n",
+  );
+  await root.sees("1,000,000 rows");
+  await root.page
+    .getByRole("grid")
+    .evaluate((grid) => grid.scrollTo(0, grid.scrollHeight / 2));
+  await expect
+    .poll(async () => Math.round(Number((await root.rows())[0]?.[0]) / 1000))
+    .toBe(500);
+  await root.inGrid("Control+End");
+  const visible = await root.page.locator(".cursor").evaluate((cell) => {
+    const { x, bottom } = cell.getBoundingClientRect();
+    return document.elementFromPoint(x + 5, bottom - 5)?.textContent;
+  });
+  expect(visible).toBe("row 1000000");
+  expect((await root.rows()).length).toBeLessThan(50);
+});
+
+test("every type is shown, exported and imported as it is, and stored text stays text", async () => {
+  const columns =
+    "(id BIGINT PRIMARY KEY, t TEXT, j JSON, y BYTES, n DECIMAL(30,4), ts TIMESTAMP, dt DATETIME, d DATE, c TIME, b BOOLEAN, f DOUBLE, u UUID, e EMBEDDING(2))";
+  await world.root.query(`CREATE TABLE kinds ${columns}; CREATE TABLE copied ${columns};
+    INSERT INTO kinds VALUES (-9007199254740993, '<img src=x onerror=alert(1)>', '{"big":9007199254740993}', X'00ff41', -12345678901234567890.0123, '9999-12-31 23:59:59.999999',
+      '1969-12-31T23:59:50.000001Z', '2026-01-31', '12:30:00', true, -1e300, '67e55044-10b1-426f-9247-bb680e5fe0c8', '[0.5,-1]');
+    INSERT INTO kinds (id, t) VALUES (2, '=1+1'), (3, 'a,"b"\n\\''ü')`);
+  const root = await world.visit("/sql");
+  await root.run("SELECT * FROM kinds ORDER BY id");
+  await root.sees("<img src=x onerror=alert(1)>");
+  expect(await root.page.locator("main img").count()).toBe(0);
+  await root.inGrid("ArrowRight", "ArrowRight", "Enter");
+  await root.sees('"big": 9007199254740993');
+  await root.press("Text");
+  await root.sees('{"big":9007199254740993}');
+  await root.keys("Escape", "ArrowRight", "Enter");
+  await root.sees("00 ff 41");
+  await root.inspect("cell");
+  await root.keys("Escape");
+
+  const files = new Map<string, Buffer>();
+  for (const format of ["CSV", "JSON", "Parquet"])
+    files.set(format.toLowerCase(), await root.download(`Export ${format}`));
+  expect(String(files.get("csv"))).toContain("2,'=1+1,");
+  const checkCopy = async () => {
+    const all = (table: string) =>
+      world.cells(
+        `SELECT *, CAST(ts AS TEXT) AS exact FROM ${table} ORDER BY id`,
+      );
+    expect(await all("copied")).toEqual(await all("kinds"));
+    await world.root.query("DELETE FROM copied WHERE true");
+  };
+  await root.command("default.copied");
+  for (const [format, content] of files) {
+    await root.drop(`kinds.${format}`, content);
+    await root.confirm("Import", "INSERT INTO");
+    await checkCopy();
+    const file = join(world.server.folder, `kinds.${format}`);
+    writeFileSync(file, content);
+    world.server.shell(
+      "import",
+      file,
+      "--into",
+      "default.copied",
+      ...(format === "csv" ? ["--excel"] : []),
+    );
+    await checkCopy();
+  }
+});

@@ -1,0 +1,249 @@
+// Somebody who uses the UI by keyboard alone: a control that Tab does not reach fails the test. So does an error in the
+// console, which is where violations of the content security policy appear, and a request to another origin.
+import { readFileSync } from "node:fs";
+import axe from "axe-core";
+import type { Browser, Locator, Page } from "playwright-core";
+import { expect, onTestFinished } from "vitest";
+
+const TABS_MAX = 150;
+const WIDE = { width: 1280, height: 800 };
+/** `zoomed` is what 200 % leave of `wide`. */
+const SIZES = {
+  narrow: { width: 390, height: 800 },
+  zoomed: { width: 640, height: 400 },
+  wide: WIDE,
+};
+
+export class Visitor {
+  readonly page: Page;
+  /** Chromium itself logs each request that fails. A test that provokes some names them. */
+  expectedFailures: RegExp | undefined;
+
+  private constructor(page: Page) {
+    this.page = page;
+  }
+
+  static async open(browser: Browser, url: string): Promise<Visitor> {
+    const context = await browser.newContext({
+      viewport: WIDE,
+      locale: "en-GB",
+    });
+    const page = await context.newPage();
+    page.setDefaultTimeout(Number(process.env.QUICK ?? 120_000));
+    const visitor = new Visitor(page);
+    const faults: string[] = [];
+    const checkHost = (to: { url: () => string }) =>
+      new URL(to.url()).host === new URL(url).host || faults.push(to.url());
+    page.on("request", checkHost).on("websocket", checkHost);
+    page.on("pageerror", (error) => faults.push(String(error.stack)));
+    page.on(
+      "console",
+      (line) =>
+        line.type() === "error" &&
+        !visitor.expectedFailures?.test(line.text()) &&
+        faults.push(line.text()),
+    );
+    onTestFinished(async ({ task }) => {
+      if (task.result?.state === "fail")
+        console.log(await page.locator("main").textContent());
+      await context.close();
+      expect(faults).toEqual([]);
+    });
+    await page.goto(url);
+    return visitor;
+  }
+
+  /** The open dialog, or else the page. */
+  get #front(): Locator {
+    return this.page
+      .locator("dialog[open], body:not(:has(dialog[open]))")
+      .last();
+  }
+
+  field(label: string): Locator {
+    return this.#front.getByLabel(label, { exact: true }).last();
+  }
+
+  async reach(target: Locator): Promise<void> {
+    await target.waitFor();
+    for (let pressed = 0; pressed < TABS_MAX; pressed += 1) {
+      const key = await target.evaluate((element) => {
+        const place = document.activeElement?.compareDocumentPosition(element);
+        return (
+          place &&
+          (place & Node.DOCUMENT_POSITION_FOLLOWING ? "Tab" : "Shift+Tab")
+        );
+      });
+      if (!key) return;
+      await this.keys(key);
+    }
+    throw new Error(`Tab does not reach ${target}`);
+  }
+
+  async keys(...keys: string[]): Promise<void> {
+    for (const key of keys) await this.page.keyboard.press(key);
+  }
+
+  async press(
+    name: string | RegExp,
+    role: "button" | "link" | "checkbox" = "button",
+  ): Promise<void> {
+    await this.reach(
+      this.#front
+        .getByRole(role, { name, exact: true, disabled: false })
+        .last(),
+    );
+    await this.keys(role === "checkbox" ? "Space" : "Enter");
+  }
+
+  async fill(fields: Record<string, string>): Promise<void> {
+    for (const [label, text] of Object.entries(fields)) {
+      const field = this.field(label);
+      await this.reach(field);
+      const option = await field.evaluate(
+        (element, text) =>
+          element instanceof HTMLSelectElement &&
+          [...element.options].findIndex(({ value }) => value === text),
+        text,
+      );
+      if (option !== false)
+        await this.keys("Home", ...Array<string>(option).fill("ArrowDown"));
+      else {
+        await this.keys("Control+A", "Delete");
+        await this.page.keyboard.insertText(text);
+        // Closes the editor's completions, which Tab would accept.
+        if (label === "SQL") await this.keys("Control+Home");
+      }
+    }
+  }
+
+  async sees(text: string | RegExp): Promise<void> {
+    await this.#front
+      .getByText(text)
+      .filter({ visible: true })
+      .first()
+      .waitFor();
+  }
+
+  async signIn(user: string, password: string): Promise<void> {
+    await this.fill({ "User name": user, Password: password });
+    await this.keys("Enter");
+    await this.page.getByRole("navigation", { name: "Screens" }).waitFor();
+  }
+
+  /** Checks the SQL that a dialog shows, and runs it. */
+  async confirm(action: string, sql: string | RegExp): Promise<void> {
+    await this.sees(sql);
+    const dialog = await this.#front.elementHandle();
+    await this.press(action);
+    await dialog?.waitForElementState("hidden");
+  }
+
+  async run(sql: string): Promise<void> {
+    await this.fill({ SQL: sql });
+    await this.keys("Control+Enter");
+  }
+
+  async command(name: string): Promise<void> {
+    await this.keys("Control+K");
+    await this.page.getByPlaceholder("Search screens").waitFor();
+    await this.page.keyboard.insertText(name);
+    await this.page.getByRole("option", { name, selected: true }).waitFor();
+    await this.keys("Enter");
+  }
+
+  async inGrid(...keys: string[]): Promise<void> {
+    await this.reach(this.page.getByRole("grid"));
+    await this.keys("Control+Home", ...keys);
+  }
+
+  readonly rows = (): Promise<string[][]> =>
+    this.page
+      .locator(".grid tbody tr")
+      .evaluateAll((rows) =>
+        rows.map((row) =>
+          [...row.querySelectorAll("td")].map((cell) => cell.textContent),
+        ),
+      );
+
+  async seesRows(rows: unknown[][]): Promise<void> {
+    await expect.poll(this.rows).toEqual(rows);
+  }
+
+  async download(button: string): Promise<Buffer> {
+    const [download] = await Promise.all([
+      this.page.waitForEvent("download"),
+      this.press(button),
+    ]);
+    return readFileSync(await download.path());
+  }
+
+  async drop(name: string, content: string | Buffer): Promise<void> {
+    await this.page.getByRole("region", { name: "Data" }).evaluate(
+      (element, { name, bytes }) => {
+        const dataTransfer = new DataTransfer();
+        dataTransfer.items.add(
+          new File(
+            [Uint8Array.from(atob(bytes), (char) => char.charCodeAt(0))],
+            name,
+          ),
+        );
+        element.dispatchEvent(
+          new DragEvent("drop", {
+            dataTransfer,
+            bubbles: true,
+            cancelable: true,
+          }),
+        );
+      },
+      { name, bytes: Buffer.from(content).toString("base64") },
+    );
+  }
+
+  /** In both themes and all sizes: nothing sticks out, and axe finds nothing serious. `KALAM_SCREENSHOTS` names a folder for pictures. */
+  async inspect(name: string): Promise<void> {
+    const { page } = this;
+    await page.evaluate(`window.axe ? 0 : (() => { ${axe.source} })()`);
+    for (const colorScheme of ["dark", "light"] as const) {
+      await page.emulateMedia({ colorScheme });
+      for (const [size, viewport] of Object.entries(SIZES)) {
+        const view = `${name}-${colorScheme}-${size}`;
+        await page.setViewportSize(viewport);
+        await expect
+          .poll(
+            () =>
+              page
+                .locator("html, main, .pane, dialog")
+                .evaluateAll((all) =>
+                  all
+                    .filter((one) => one.scrollWidth > one.clientWidth + 1)
+                    .map((one) => one.tagName),
+                ),
+            { message: view },
+          )
+          .toEqual([]);
+        // Colours do not depend on the size, nor the layout on the theme.
+        if (size === (colorScheme === "dark" ? "narrow" : "wide")) {
+          const { violations } = await page.evaluate<axe.AxeResults>(
+            "axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => ({ violations }))",
+          );
+          expect
+            .soft(
+              violations
+                .filter(
+                  ({ impact }) => impact === "serious" || impact === "critical",
+                )
+                .map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`),
+              view,
+            )
+            .toEqual([]);
+        }
+        if (process.env.KALAM_SCREENSHOTS)
+          await page.screenshot({
+            path: `${process.env.KALAM_SCREENSHOTS}/${view}.png`,
+            caret: "initial",
+          });
+      }
+    }
+  }
+}

@@ -1,0 +1,38 @@
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { gzipSync } from "node:zlib";
+import react from "@vitejs/plugin-react";
+import { defineConfig, type Plugin } from "vitest/config";
+
+/** The server holds every file once, as browsers take it. */
+const gzipOnly: Plugin = {
+  name: "gzip-only",
+  writeBundle({ dir = "dist" }, bundle) {
+    for (const name of Object.keys(bundle)) {
+      const file = join(dir, name);
+      writeFileSync(`${file}.gz`, gzipSync(readFileSync(file), { level: 9 }));
+      rmSync(file);
+    }
+  },
+};
+
+export default defineConfig({
+  base: "/ui/",
+  plugins: [react(), gzipOnly],
+  resolve: { alias: { "~": join(import.meta.dirname, "src") } },
+  build: {
+    // The first versions with `light-dark()`.
+    target: ["chrome123", "firefox125", "safari17.5"],
+    // The content security policy allows no `data:` addresses.
+    assetsInlineLimit: 0,
+    modulePreload: { polyfill: false },
+    license: { fileName: "assets/licenses.txt" },
+  },
+  server: { proxy: { "/v1": { target: "http://127.0.0.1:8080", ws: true } } },
+  // Nothing is bounded in time but what never ends.
+  test: {
+    testTimeout: 300_000,
+    hookTimeout: 120_000,
+    expect: { poll: { timeout: 60_000 } },
+  },
+});
