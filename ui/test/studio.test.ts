@@ -168,6 +168,7 @@ test("every type is shown, exported and imported as it is, and stored text stays
   await world.root.query(`CREATE TABLE kinds ${columns}; CREATE TABLE copied ${columns};
     INSERT INTO kinds VALUES (-9007199254740993, '<img src=x onerror=alert(1)>', '{"big":9007199254740993}', X'00ff41', -12345678901234567890.0123, '9999-12-31 23:59:59.999999',
       '1969-12-31T23:59:50.000001Z', '2026-01-31', '12:30:00', true, -1e300, '67e55044-10b1-426f-9247-bb680e5fe0c8', '[0.5,-1]');
+    INSERT INTO kinds (id, y) VALUES (4, X'fb01');
     INSERT INTO kinds (id, t) VALUES (2, '=1+1'), (3, 'a,"b"\n\\''ü')`);
   const root = await world.visit("/sql");
   await root.run("SELECT * FROM kinds ORDER BY id");

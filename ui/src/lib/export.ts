@@ -11,6 +11,14 @@ export function exported(set: RowSet, format: ExportFormat): Blob {
   return new Blob({ CSV: csv, JSON: json, Parquet: parquet }[format](set));
 }
 
+/** Files have bytes in base64, like those of `kalam export`. */
+function fileText(cell: unknown, type: DataType): string | null {
+  if (type !== "Bytes" || cell === null) return cellText(cell, type);
+  return btoa(
+    (cell as number[]).map((byte) => String.fromCharCode(byte)).join(""),
+  );
+}
+
 /** NULL is an empty cell and empty text is `""`. The byte order mark tells Excel the encoding. */
 function csv({ fields, rows }: RowSet): BlobPart[] {
   const quote = (text: string) =>
@@ -18,10 +26,10 @@ function csv({ fields, rows }: RowSet): BlobPart[] {
   const lines = rows.map((cells) =>
     fields
       .map(({ data_type: type }, index) => {
-        const text = cellText(cells[index], type);
+        const text = fileText(cells[index], type);
         return text === null
           ? ""
-          : quote(type === "Text" || type === "Json" ? guarded(text) : text);
+          : quote(/Text|Json|Bytes/.test(String(type)) ? guarded(text) : text);
       })
       .join(","),
   );
@@ -36,7 +44,7 @@ function json({ fields, rows }: RowSet): BlobPart[] {
   const value = (cell: unknown, type: DataType) => {
     if (type === "Json") return cellText(cell, type);
     return JSON.stringify(
-      /Date|Time|Bytes/.test(String(type)) ? cellText(cell, type) : cell,
+      /Date|Time|Bytes/.test(String(type)) ? fileText(cell, type) : cell,
     );
   };
   const lines = rows.map(

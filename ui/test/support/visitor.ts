@@ -29,7 +29,7 @@ export class Visitor {
       locale: "en-GB",
     });
     const page = await context.newPage();
-    page.setDefaultTimeout(Number(process.env.QUICK ?? 120_000));
+    page.setDefaultTimeout(120_000);
     const visitor = new Visitor(page);
     const faults: string[] = [];
     const checkHost = (to: { url: () => string }) =>

@@ -10,6 +10,7 @@ mod exec_live;
 mod exec_pages;
 mod exec_requests;
 mod exec_rights;
+mod exec_saved_queries;
 mod exec_streams;
 mod exec_support;
 mod exec_transactions;

@@ -1,3 +1,4 @@
+import { cellText } from "~/lib/cells";
 import { unguarded } from "~/lib/formulas";
 import { isNumberType, isTextType } from "~/lib/sql-text";
 import { type Column, insert, type Target, valueFor } from "../row-statements";
@@ -19,6 +20,19 @@ export interface Choices {
   removesApostrophes: boolean;
 }
 
+/** Files have bytes in base64, or in hexadecimal after `\x` as PostgreSQL writes them. */
+function hexadecimal({ column_name }: Column, text: string): string | null {
+  if (text.startsWith("\\x")) return text;
+  try {
+    return cellText(
+      Array.from(atob(text), (byte) => byte.charCodeAt(0)),
+      "Bytes",
+    );
+  } catch {
+    throw new Error(`${column_name}: “${text.slice(0, 40)}” is not base64`);
+  }
+}
+
 function cellValue(
   file: ParsedFile,
   column: Column,
@@ -30,6 +44,8 @@ function cellValue(
     if (file.separator && isTextType(column.data_type)) return "''";
     throw new Error(`${column.column_name} needs a value`);
   }
+  if (column.data_type === "BYTES")
+    return valueFor(column, hexadecimal(column, text.trim()));
   // Where spreadsheets save with semicolons, they write 1.234,5.
   if (file.separator !== ";" || !isNumberType(column.data_type))
     return valueFor(column, text);
