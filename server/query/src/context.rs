@@ -5,7 +5,7 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::SessionStateDefaults;
@@ -73,6 +73,9 @@ const PLANNING_THREADS_MAX: usize = 8;
 /// Plans are trees and are walked by recursion. Only what is used of a stack takes memory.
 const STACK_BYTES: usize = 32 << 20;
 
+/// How long the end of the server waits for a thread that is still busy with a query.
+const STOP_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Partitions of one query. More would help one query at the cost of all others.
 const PARTITIONS: usize = 2;
 
@@ -138,10 +141,16 @@ impl QueryEngine {
 }
 
 impl Drop for QueryEngine {
+    /// Joins the threads. To detach them while they end can crash: glibc's `pthread_detach` reads from a stack that the thread may
+    /// have given back by then, and stacks as large as these are unmapped at once.
     fn drop(&mut self) {
+        let Some(runtime) = self.runtime.take() else {
+            return;
+        };
         // A runtime must not be waited for inside another one.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+        let stopping = std::thread::spawn(move || runtime.shutdown_timeout(STOP_TIME_MAX));
+        if stopping.join().is_err() {
+            tracing::error!("stopping the threads of queries panicked");
         }
     }
 }
