@@ -71,7 +71,7 @@ function Sidebar({
   const [isOpen, setOpen] = useState(false);
   const signOut = () => session.signOut().catch(notify);
   useCommands([
-    { name: "Command palette", keys: "K", run: onPalette },
+    { name: "Command palette", keys: "K", isUnlisted: true, run: onPalette },
     { name: "Switch dark and light", run: toggleTheme },
     { name: "Sign out", run: signOut },
   ]);

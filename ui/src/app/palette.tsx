@@ -18,7 +18,7 @@ export function Palette({ onClose }: { onClose: () => void }): ReactNode {
       name: `Go to ${name}`,
       run: () => navigate(path),
     })),
-    Commands: currentCommands(),
+    Commands: currentCommands().filter(({ isUnlisted }) => !isUnlisted),
     Tables: (useCatalog().data ?? [])
       .flatMap(({ tables }) => tables)
       .map((table) => ({

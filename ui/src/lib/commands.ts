@@ -5,6 +5,8 @@ export interface Command {
   name: string;
   /** Pressed with Ctrl or ⌘: `Enter`, `Shift+F`. */
   keys?: string;
+  /** The palette leaves it out. */
+  isUnlisted?: boolean;
   run: () => void;
 }
 

@@ -58,13 +58,17 @@ export function useRowSet(
   return useAnswer(sql, options, rowSetOf);
 }
 
+/** Of a statement whose answer has no message. */
+const SHOWN_CHARS = 80;
+
 /** Runs a statement that changes something, says so, and has the screen read again. */
 export function useChange(): UseMutationResult<QueryAnswer, Error, Statement> {
   const { client } = useConnection();
   const cache = useQueryClient();
   return useMutation({
     mutationFn: ({ sql, params }) => client.query(sql, params),
-    onSuccess: ({ results }) => notify(results.at(-1)?.message ?? "Done"),
+    onSuccess: ({ results }, { sql }) =>
+      notify(results.at(-1)?.message ?? `Done: ${sql.slice(0, SHOWN_CHARS)}`),
     onSettled: () => void cache.invalidateQueries(),
   });
 }
