@@ -115,7 +115,7 @@ pub struct Run {
     /// Subscriptions a socket, in S5 and M2
     #[arg(long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub subscriptions: u32,
-    /// Writers, in S4, S5 and X1
+    /// Writers, in S4, S5, S8 and X1
     #[arg(long, value_name = "N", default_value = "32", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub writers: u32,
     /// Rows of the large tables

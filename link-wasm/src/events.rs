@@ -229,6 +229,7 @@ const fn resync_reason(reason: ResyncReason) -> &'static str {
         ResyncReason::BelowResumeFloor => "below_resume_floor",
         ResyncReason::AheadOfServer => "ahead_of_server",
         ResyncReason::WindowReloaded => "window_reloaded",
+        ResyncReason::RightsChanged => "rights_changed",
         ResyncReason::Unknown => "unknown",
     }
 }

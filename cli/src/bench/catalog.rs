@@ -243,6 +243,14 @@ pub const ALL: &[Entry] = &[
     ),
     with_goals(
         entry(
+            "S8",
+            "a message to a room with policies: 1,000 subscribers in 200 of 100,000 rooms each",
+            "≤ 1.3 × the CPU of one without policies",
+        ),
+        &[Goal::at_most("CPU ratio", 1.3)],
+    ),
+    with_goals(
+        entry(
             "M1",
             "memory of an idle socket with one subscription, 18,000 sockets",
             "≤ 4 KB",

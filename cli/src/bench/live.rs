@@ -5,6 +5,7 @@ mod connects;
 mod fan_out;
 mod memory;
 mod pipeline;
+mod rooms;
 mod routes;
 mod writers;
 
@@ -31,9 +32,13 @@ const TURNS: u32 = 2;
 /// Sockets that are on their way at the same time where nothing else is said: as fast as it goes, without a queue.
 const PENDING_MAX: usize = 64;
 
+/// Of every table; the columns of its key follow.
+const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
+     created_at TIMESTAMP DEFAULT NOW(), PRIMARY KEY";
+
 type Scenario = fn(&Plan) -> LocalBoxFuture<'_, Result<(), Failure>>;
 
-const SCENARIOS: [(&str, Scenario); 12] = [
+const SCENARIOS: [(&str, Scenario); 13] = [
     ("S1", |plan| Box::pin(fan_out::one(plan))),
     ("S2", |plan| Box::pin(fan_out::many(plan))),
     ("S3", |plan| Box::pin(fan_out::crowd(plan))),
@@ -41,6 +46,7 @@ const SCENARIOS: [(&str, Scenario); 12] = [
     ("S5", |plan| Box::pin(routes::conversations(plan))),
     ("S6", |plan| Box::pin(connects::first(plan))),
     ("S7", |plan| Box::pin(connects::again(plan))),
+    ("S8", |plan| Box::pin(rooms::run(plan))),
     ("M1", |plan| Box::pin(memory::sockets(plan))),
     ("M2", |plan| Box::pin(memory::subscriptions(plan))),
     ("M3", |plan| Box::pin(memory::plateau(plan))),
@@ -72,6 +78,10 @@ enum Table {
     Inbox,
     /// Everybody reads and writes it, by conversation.
     Chat,
+    /// Rooms that everybody reads and writes.
+    Open,
+    /// The same for their members only.
+    Private,
 }
 
 impl Table {
@@ -85,6 +95,12 @@ impl Table {
             }
             Self::Chat => {
                 "INSERT INTO bench.chat (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)"
+            }
+            Self::Open => {
+                "INSERT INTO bench.open (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)"
+            }
+            Self::Private => {
+                "INSERT INTO bench.private (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)"
             }
         }
     }
@@ -126,8 +142,6 @@ struct Stage {
 
 impl Stage {
     async fn start(plan: &Plan) -> Result<Self, Failure> {
-        const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
-             created_at TIMESTAMP DEFAULT NOW(), PRIMARY KEY";
         // As many descriptors as a process may have here.
         const CONNECTIONS_MAX: &str = "20000";
         // More than one scenario puts on a socket.

@@ -244,6 +244,7 @@ fn resync_reason(text: &str) -> ResyncReason {
         "below_resume_floor" => ResyncReason::BelowResumeFloor,
         "ahead_of_server" => ResyncReason::AheadOfServer,
         "window_reloaded" => ResyncReason::WindowReloaded,
+        "rights_changed" => ResyncReason::RightsChanged,
         _ => ResyncReason::Unknown,
     }
 }

@@ -159,6 +159,8 @@ pub enum ResyncReason {
     AheadOfServer,
     /// A window cannot be resumed.
     WindowReloaded,
+    /// The table's policies give the user other rows than before.
+    RightsChanged,
     #[serde(other)]
     Unknown,
 }

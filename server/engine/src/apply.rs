@@ -6,7 +6,9 @@
 
 mod ddl;
 mod index;
+pub(crate) mod member_changes;
 mod meta;
+mod policy_needs;
 mod reconcile;
 mod saved_query;
 mod segment;
@@ -24,6 +26,7 @@ use kalam_store::index::Entries;
 use kalam_store::meta::{self as store_meta, TableFloors};
 use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
 
+use member_changes::{MemberQueries, member_queries};
 pub(crate) use reconcile::reconcile;
 
 use crate::catalog::Catalog;
@@ -58,6 +61,8 @@ pub struct Applier {
     schemas: BTreeMap<TableNumber, Arc<Layouts>>,
     /// Its copies of the indexes, oldest first.
     indexes: BTreeMap<TableNumber, Vec<IndexDef>>,
+    /// What the policies in those schemas read.
+    member_queries: MemberQueries,
     /// The segments that are being made: those of one round.
     begun: BTreeMap<Slice, Begun>,
     /// Of the data group (I1).
@@ -85,13 +90,15 @@ impl Applier {
         let last_seq = store_meta::LAST_SEQ
             .get(&snapshot, &GroupId::LOCAL)?
             .unwrap_or_default();
+        let schemas = versions
+            .into_iter()
+            .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
+            .collect();
         Ok(Self {
             catalog: Arc::new(Catalog::load(&snapshot)?),
             catalog_changed: false,
-            schemas: versions
-                .into_iter()
-                .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
-                .collect(),
+            member_queries: member_queries(&schemas),
+            schemas,
             indexes,
             begun: store_meta::BEGUN
                 .all(&snapshot)?
@@ -215,6 +222,9 @@ impl Applier {
             ..floors.unwrap_or_default()
         };
         store_meta::TABLE_FLOORS.put(batch, &key, &floors);
+        if table.policies.is_some() {
+            self.follow_policies(batch);
+        }
         self.keep_definition(batch, number);
         self.durable = true;
         Ok(Applied::Done)
@@ -228,9 +238,13 @@ impl Applier {
         self.store_indexes(batch, table, &[])?;
         store_meta::SCHEMAS.delete_under(batch, &(GroupId::LOCAL, table))?;
         store_meta::TABLE_FLOORS.delete(batch, &(GroupId::LOCAL, table));
+        store_meta::MEMBER_CHANGES.delete_under(batch, &table)?;
         self.ask_for(batch, FileWork::DroppedTable(table));
         self.abandon_segments(batch, |slice| slice.table() == table)?;
-        self.schemas.remove(&table);
+        let schema = self.schemas.remove(&table);
+        if schema.is_some_and(|schema| schema.current().policies.is_some()) {
+            self.follow_policies(batch);
+        }
         self.indexes.remove(&table);
         self.durable = true;
         Ok(Applied::Done)

@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kalam_model::{IndexDef, Namespace, NamespaceDef, TableDef, TableId, TableNumber, ViewDef};
+use kalam_model::{
+    ColumnId, IndexDef, IndexState, Namespace, NamespaceDef, TableDef, TableId, TableNumber,
+    ViewDef,
+};
 use kalam_store::{Layouts, Reader, meta};
 use tokio::sync::RwLock;
 
@@ -47,6 +50,19 @@ impl Table {
     /// A table that never had another version.
     pub(crate) fn of(def: TableDef) -> Self {
         Self::new(vec![Arc::new(def)], Arc::default())
+    }
+
+    /// Whether the primary key or an index that is ready begins with the column.
+    #[must_use]
+    pub fn finds_by(&self, column: ColumnId) -> bool {
+        let serves = |index: &Arc<IndexDef>| {
+            index.state == IndexState::Ready
+                && index
+                    .columns
+                    .first()
+                    .is_some_and(|first| first.id == column)
+        };
+        self.def.primary_key.first() == Some(&column) || self.indexes.iter().any(serves)
     }
 
     fn with_version(&self, def: TableDef) -> Self {

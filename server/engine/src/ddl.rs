@@ -262,6 +262,12 @@ pub(crate) fn done(applied: Applied) -> Result<(), Error> {
     }
 }
 
+/// An answer that the caller has no words of its own for.
 pub(crate) fn unexpected(applied: Applied) -> Error {
-    Error::UnexpectedAnswer(Box::new(applied))
+    match applied {
+        Applied::Rejected(Rejection::NeededByPolicy { policy, table }) => {
+            Error::NeededByPolicy { policy, table }
+        }
+        other => Error::UnexpectedAnswer(Box::new(other)),
+    }
 }

@@ -54,6 +54,13 @@ pub enum Error {
         kalam_store::index::VALUES_BYTES_MAX
     )]
     ValuesTooLong { index: String },
+    #[error("policy '{policy}' on `{table}` needs what this would change or drop")]
+    NeededByPolicy { policy: String, table: TableId },
+    #[error(
+        "a policy finds more than {} memberships of this user in one table",
+        kalam_store::LISTED_ROWS_MAX
+    )]
+    TooManyMemberships,
     #[error("namespace '{0}' is not empty")]
     NamespaceNotEmpty(Namespace),
     #[error("namespace '{0}' cannot be dropped")]
@@ -148,7 +155,9 @@ impl Error {
             | Self::JobNotFound(_)
             | Self::ViewNotFound(_)
             | Self::UserNotFound(_) => ErrorCode::NotFound,
+            Self::TooManyMemberships => ErrorCode::ResultTooLarge,
             Self::NamespaceNotEmpty(_)
+            | Self::NeededByPolicy { .. }
             | Self::NamespaceRequired(_)
             | Self::UserNotDeleted(_)
             | Self::UserPurged(_)

@@ -13,6 +13,7 @@ mod gaps;
 mod job;
 pub mod live;
 mod lock;
+mod permits;
 mod presence;
 mod propose;
 mod published;
@@ -33,6 +34,7 @@ pub use catalog::{Catalog, Table};
 pub use error::Error;
 pub use job::{ColdTier, Job, JobInfo, JobKind, JobStatus, Jobs, Order};
 pub use lock::KeyGuard;
+pub use permits::{PendingRows, Permits, Rights};
 pub use presence::Presence;
 pub use propose::{Durability, LocalProposer, Proposer};
 pub use published::Effects;
@@ -165,6 +167,12 @@ impl Engine {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.store.snapshot()
+    }
+
+    /// What policies allow the users that were active last.
+    #[must_use]
+    pub fn permits(&self) -> &Arc<Permits> {
+        &self.published.permits
     }
 
     /// Live queries: connections, subscriptions and what they are told.

@@ -19,7 +19,9 @@ mod info;
 mod job;
 mod load;
 mod queue;
+mod resume;
 mod served;
+mod viewer;
 mod window;
 
 use std::sync::{Arc, OnceLock};
@@ -51,7 +53,7 @@ use crate::published::{Effects, Published};
 pub struct Live {
     pub(crate) hub: Arc<Hub>,
     pub(crate) store: Store,
-    published: Arc<Published>,
+    pub(crate) published: Arc<Published>,
     /// None: commits are routed where they are published.
     router: Option<Router>,
     served: OnceLock<Arc<Served>>,

@@ -10,9 +10,11 @@ use kalam_store::Slice;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
+use crate::apply::member_changes::MemberChange;
 use crate::catalog::Catalog;
 use crate::cold_news::{ColdNews, SliceName};
 use crate::error::Error;
+use crate::permits::Permits;
 use crate::seen::Seen;
 
 /// Accounts in memory. The others are read when they are asked for.
@@ -30,6 +32,8 @@ pub struct Effects {
     pub(crate) changes: Vec<Change>,
     /// Watched slices with changes that are missing there, since their old rows were cold and not sent.
     pub(crate) untold: BTreeSet<Slice>,
+    /// Changes of the rows that policies read.
+    pub(crate) members: Vec<MemberChange>,
     /// Hot rows that slices of tables with a flush policy have gained, or more.
     pub(crate) grown: Vec<(SliceName, u64)>,
     pub(crate) has_file_work: bool,
@@ -52,6 +56,7 @@ impl Effects {
 pub(crate) struct Published {
     catalog: ArcSwap<Catalog>,
     pub(crate) users: UserCache,
+    pub(crate) permits: Arc<Permits>,
     pub(crate) seen: Seen,
     pub(crate) cold: ColdNews,
     /// Wakes the thread that builds and sweeps indexes.
@@ -67,6 +72,7 @@ impl Published {
         Self {
             catalog: ArcSwap::new(catalog),
             users: UserCache::new(),
+            permits: Arc::new(Permits::new()),
             seen: Seen::default(),
             cold: ColdNews::default(),
             indexer: OnceLock::new(),

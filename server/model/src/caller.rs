@@ -63,9 +63,17 @@ impl Caller {
         match table.kind {
             TableKind::User | TableKind::Stream => true,
             TableKind::Shared => {
-                self.role >= Role::Service || table.options.access_level == AccessLevel::Public
+                self.role >= Role::Service
+                    || table.policies.is_some()
+                    || table.options.access_level == AccessLevel::Public
             }
         }
+    }
+
+    /// Whether the table's policies decide which rows of its slice the caller reads and writes (I16).
+    #[must_use]
+    pub fn needs_permit(&self, table: &TableDef) -> bool {
+        self.role == Role::User && table.policies.is_some()
     }
 
     /// The slice of `table` that the caller reads.
@@ -83,7 +91,7 @@ impl Caller {
         // EXECUTE AS, which no plain user may run, is a service's only way into the slice of a user.
         let is_service =
             self.role >= Role::Service || (self.actor.is_some() && !table.has_one_scope());
-        if is_service || table.write_level() == WriteLevel::Public {
+        if is_service || table.policies.is_some() || table.write_level() == WriteLevel::Public {
             Ok(scope)
         } else {
             Err(Denied::Forbidden)

@@ -396,6 +396,8 @@ pub enum Rejection {
     Missing { name: String },
     /// The namespace is not empty.
     NamespaceNotEmpty { name: String },
+    /// A policy of that table needs the table, column or index as it is.
+    NeededByPolicy { policy: String, table: TableId },
     /// A list of queries has no room.
     ListFull,
     /// A refresh token was used twice or its account has changed; its family is revoked.

@@ -72,7 +72,7 @@ impl IndexDef {
     pub fn positions(&self, table: &TableDef) -> impl Iterator<Item = usize> {
         self.columns
             .iter()
-            .filter_map(|column| table.columns.iter().position(|other| other.id == column.id))
+            .filter_map(|column| table.position_of(column.id))
     }
 
     pub fn columns_of<'a>(&self, table: &'a TableDef) -> impl Iterator<Item = &'a ColumnDef> {

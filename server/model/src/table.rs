@@ -7,6 +7,7 @@ use kalam_link_core::{DataType, SeqId, UserId, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::name::{Namespace, TableId};
+use crate::policy::{Policy, PolicyCommand};
 use crate::stamp::Timestamp;
 use crate::storage::StorageKind;
 
@@ -79,6 +80,7 @@ macro_rules! spelled {
 spelled!(TableKind { User = "USER", Shared = "SHARED", Stream = "STREAM" });
 spelled!(AccessLevel { Public = "PUBLIC", Private = "PRIVATE", Restricted = "RESTRICTED" });
 spelled!(StorageKind { Filesystem = "filesystem", S3 = "s3", Gcs = "gcs", Azure = "azure" });
+spelled!(PolicyCommand { All = "ALL", Select = "SELECT", Insert = "INSERT", Update = "UPDATE", Delete = "DELETE" });
 spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
 /// The text is none of the allowed words.
@@ -221,6 +223,9 @@ pub struct TableDef {
     /// Columns of the primary key in key order; empty only in STREAM tables.
     pub primary_key: Vec<ColumnId>,
     pub options: TableOptions,
+    /// From the first policy on they alone decide for the role `user`, also when none is left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policies: Option<Vec<Policy>>,
     /// 1 for a new table; rises by one with each ALTER.
     pub schema_version: u32,
     /// Next column number to give out.
@@ -237,11 +242,16 @@ impl TableDef {
         self.columns.iter().position(|column| column.name == name)
     }
 
+    #[must_use]
+    pub fn position_of(&self, id: ColumnId) -> Option<usize> {
+        self.columns.iter().position(|column| column.id == id)
+    }
+
     /// Positions of the primary key columns, in key order.
     pub fn key_indexes(&self) -> impl Iterator<Item = usize> + '_ {
         self.primary_key
             .iter()
-            .filter_map(|id| self.columns.iter().position(|column| column.id == *id))
+            .filter_map(|id| self.position_of(*id))
     }
 
     #[must_use]

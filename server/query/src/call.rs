@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt as _;
-use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Presence};
+use kalam_engine::{Catalog, Engine, Job, JobInfo, JobStatus, Presence, Rights};
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{AuditRecord, Caller, ErrorCode, Namespace, Timestamp};
 use kalam_sql::statement::IfExists;
@@ -100,6 +100,11 @@ impl<'a> Call<'a> {
     pub fn moment(&self) -> Moment {
         let moment = self.moment.clone();
         moment.unwrap_or_else(|| Moment::now(&self.inner.engine))
+    }
+
+    /// What the caller may read and write at that moment.
+    pub fn rights<'m>(&'m self, moment: &'m Moment) -> Rights<'m> {
+        moment.rights(self.inner.engine.permits(), self.caller)
     }
 
     pub fn catalog(&self) -> Arc<Catalog> {

@@ -16,7 +16,7 @@ use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::prelude::SessionConfig;
-use kalam_engine::{Catalog, Engine};
+use kalam_engine::{Catalog, Engine, Permits, Rights};
 use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::RoundedParams;
 use kalam_store::Snapshot;
@@ -42,6 +42,15 @@ impl Moment {
         Self {
             snapshot,
             catalog: engine.catalog(),
+        }
+    }
+
+    pub fn rights<'a>(&'a self, permits: &'a Permits, caller: &'a Caller) -> Rights<'a> {
+        Rights {
+            permits,
+            caller,
+            catalog: &self.catalog,
+            snapshot: &self.snapshot,
         }
     }
 }
@@ -123,11 +132,17 @@ impl QueryEngine {
     }
 
     /// The session of one statement.
-    pub fn session(&self, caller: &Caller, context: &StatementContext) -> SessionState {
+    pub fn session(
+        &self,
+        permits: &Arc<Permits>,
+        caller: &Caller,
+        context: &StatementContext,
+    ) -> SessionState {
         let mut state = self.state.clone();
         let reading = Reading {
             caller: caller.clone(),
-            snapshot: context.moment.snapshot.clone(),
+            permits: Arc::clone(permits),
+            moment: context.moment.clone(),
             now: context.now,
         };
         state.config_mut().set_extension(Arc::new(reading));

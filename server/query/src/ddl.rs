@@ -1,4 +1,4 @@
-//! Statements that change or show what exists: namespaces, tables, indexes, views, storages.
+//! Statements that change or show what exists: namespaces, tables, indexes, policies, views, storages.
 //!
 //! Rights come first, before anything is looked up, so that a refusal says nothing about what exists.
 
@@ -6,6 +6,7 @@ pub(crate) mod alter;
 mod column;
 pub(crate) mod indexes;
 pub(crate) mod namespaces;
+pub(crate) mod policies;
 pub(crate) mod show;
 pub(crate) mod storages;
 pub(crate) mod tables;

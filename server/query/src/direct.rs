@@ -13,9 +13,9 @@ use kalam_link_core::{Field, SeqId, Value, append_cell};
 use kalam_model::{Namespace, Row, TableId};
 use kalam_sql::ast;
 use kalam_sql::plain::{BoundQuery, PlainQuery, Shape};
-use kalam_store::{Slice, SliceReader, Snapshot};
 
 use crate::call::Call;
+use crate::context::Moment;
 use crate::error::Error;
 use crate::resolve;
 use crate::result::{self, Answer, EncodedColumns};
@@ -87,10 +87,10 @@ impl DirectPlan {
     pub async fn run(
         &self,
         call: &Call<'_>,
-        snapshot: &Snapshot,
+        moment: &Moment,
     ) -> Result<Option<DirectRows<'_>>, Error> {
         call.reading(async {
-            match self.gather(call, snapshot).await {
+            match self.gather(call, moment).await {
                 Ok(rows) => Ok(Some(rows)),
                 Err(Stop::ForPlanner) => Ok(None),
                 Err(Stop::Failed(error)) => Err(error),
@@ -103,7 +103,7 @@ impl DirectPlan {
     pub async fn values(
         &self,
         call: &Call<'_>,
-        snapshot: &Snapshot,
+        moment: &Moment,
     ) -> Result<Option<Vec<Vec<Value>>>, Error> {
         if !self
             .query
@@ -112,13 +112,10 @@ impl DirectPlan {
         {
             return Ok(None);
         }
-        Ok(self
-            .run(call, snapshot)
-            .await?
-            .and_then(|rows| rows.values()))
+        Ok(self.run(call, moment).await?.and_then(|rows| rows.values()))
     }
 
-    async fn gather(&self, call: &Call<'_>, snapshot: &Snapshot) -> Result<DirectRows<'_>, Stop> {
+    async fn gather(&self, call: &Call<'_>, moment: &Moment) -> Result<DirectRows<'_>, Stop> {
         let rows_max = call.inner.limits.direct_rows_max;
         let plain = self
             .query
@@ -127,16 +124,11 @@ impl DirectPlan {
             .ok_or(Stop::ForPlanner)?;
         let mut readers = Vec::with_capacity(self.tables.len());
         for (table, columns) in self.tables.iter().zip(&plain.columns) {
-            let scope = call
-                .caller
-                .may_read(&table.def)
-                .map_err(|_| Stop::ForPlanner)?;
-            let reader = SliceReader::new(
-                snapshot,
-                &table.layouts,
-                Slice::new(table.def.number, &scope),
-                call.now,
-            );
+            if !call.caller.sees(&table.def) {
+                return Err(Stop::ForPlanner);
+            }
+            let reader = call.rights(moment).reader(table, call.now).await;
+            let reader = reader.map_err(|error| Stop::Failed(error.into()))?;
             readers.push(reader.of_columns(Arc::clone(columns)));
         }
         let mut query = plain.bind(&call.eval())?;

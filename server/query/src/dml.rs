@@ -7,6 +7,7 @@
 mod arbiters;
 pub(crate) mod change;
 pub(crate) mod insert;
+pub(crate) mod permits;
 pub(crate) mod plan;
 pub(crate) mod returning;
 pub(crate) mod work;

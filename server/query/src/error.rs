@@ -298,6 +298,10 @@ impl Error {
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {
                 Some("DROP NAMESPACE … CASCADE drops what it holds too".to_owned())
             }
+            Self::Engine(kalam_engine::Error::NeededByPolicy { policy, table }) => {
+                let policy = policy.replace('"', "\"\"");
+                Some(format!("DROP POLICY \"{policy}\" ON {table} first"))
+            }
             Self::Job { id, .. } => Some(format!(
                 "see SELECT * FROM system.jobs WHERE job_id = '{id}'"
             )),

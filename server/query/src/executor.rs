@@ -337,6 +337,7 @@ impl Call<'_> {
             }
             Statement::ShowStats { table } => ddl::show::stats(self, table).await,
             Statement::Index(statement) => ddl::indexes::run(self, statement).await,
+            Statement::Policy(statement) => ddl::policies::run(self, statement).await,
             Statement::Storage(statement) => cold_tier::run(self, statement).await,
             Statement::CreateUser(create) => users::create(self, create).await,
             Statement::AlterUser { user, change } => users::alter(self, user, change).await,

@@ -9,11 +9,12 @@ use kalam_link_core::SeqId;
 use kalam_model::{Row, RowKey, Scope, TableKind};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
 use kalam_sql::{ColumnScope, Effort, EvalContext, Expr, Limit, PointFilter, RowValues};
-use kalam_store::{Lookup, Slice, SliceReader, key};
+use kalam_store::{Lookup, key};
 
 use crate::cache::Prepared;
 use crate::call::Call;
 use crate::context::Moment;
+use crate::dml::permits::Required;
 use crate::dml::plan::{Form, Plan};
 use crate::dml::returning::{KnownSeq, Output, mentions_seq};
 use crate::dml::work::{Found, SliceId, Work};
@@ -130,8 +131,8 @@ pub(crate) async fn select(
     let Some(mut read) = PointRead::open(call, &moment.catalog, prepared, query)? else {
         return Ok(None);
     };
-    let slice = Slice::new(read.table.def.number, &read.scope);
-    let reader = SliceReader::new(&moment.snapshot, &read.table.layouts, slice, call.now);
+    let reader = call.rights(moment).reader(&read.table, call.now);
+    let reader = call.reading(reader).await?;
     // In the order of `_seq`, as every other way gives them. A key that cannot be read fails when its row is read.
     read.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
     read.answer(call, Source::Stored(&mut Lookup::new(reader)))
@@ -141,15 +142,18 @@ pub(crate) async fn select(
 /// Where the rows of keys are found.
 pub(crate) enum Source<'a> {
     Stored(&'a mut Lookup),
-    /// With what a transaction has written so far.
-    Pending(&'a mut Work, SliceId),
+    /// With what a transaction has written so far, as far as the caller may read it.
+    Pending(&'a mut Work, SliceId, &'a Required),
 }
 
 impl Source<'_> {
     async fn find(&mut self, key: &RowKey, upcoming: &[RowKey]) -> Result<Option<Found>, Error> {
         match self {
             Self::Stored(lookup) => Ok(lookup.by_key(key, upcoming).await?.map(Found::stored)),
-            Self::Pending(work, id) => work.find(*id, key, upcoming).await,
+            Self::Pending(work, id, required) => {
+                let found = work.find(*id, key, upcoming).await?;
+                Ok(found.filter(|found| required.admit(&found.row)))
+            }
         }
     }
 }

@@ -44,7 +44,7 @@ async fn search(
     query: &ast::Query,
 ) -> Result<Answer, Error> {
     if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
-        && let Some(rows) = plan.run(call, &moment.snapshot).await?
+        && let Some(rows) = plan.run(call, &moment).await?
         && let Some(answer) = rows.answer(call)?
     {
         return result::admitted(answer, &call.inner.unsent);
@@ -60,7 +60,7 @@ pub(crate) async fn batches(
 ) -> Result<Selection, Error> {
     let moment = call.moment();
     if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
-        && let Some(rows) = plan.values(call, &moment.snapshot).await?
+        && let Some(rows) = plan.values(call, &moment).await?
         && rows.iter().map(|row| value::row_bytes(row)).sum::<usize>() <= UNCOUNTED_BYTES_MAX
     {
         let (schema, batch) = value::batch_of(plan.fields(), &rows)?;
@@ -84,7 +84,7 @@ pub(crate) async fn values(
         &moment.catalog,
         &direct::tables_of(&call.namespace, query),
         query,
-    ) && let Some(rows) = plan.values(call, &moment.snapshot).await?
+    ) && let Some(rows) = plan.values(call, &moment).await?
     {
         return Ok((rows, None));
     }
@@ -138,7 +138,7 @@ pub(crate) async fn explain(
         .await?;
     // A file that cannot be read is no reason to show no plan.
     if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
-        && let Ok(Some(rows)) = plan.run(call, &moment.snapshot).await
+        && let Ok(Some(rows)) = plan.run(call, &moment).await
     {
         let cells = ["direct_plan".to_owned(), rows.explanation()]
             .map(|text| Arc::new(StringArray::from(vec![text])) as _);

@@ -30,7 +30,7 @@ use datafusion::physical_plan::{
 use futures::{StreamExt as _, stream};
 use kalam_engine::Table;
 use kalam_model::{Restriction, SeqRange, TableKind};
-use kalam_store::{Batches, Direction, Finder, LISTED_ROWS_MAX, Listed, SliceReader, Wanted};
+use kalam_store::{Batches, Direction, Finder, Listed, SliceReader, Wanted};
 
 use crate::pushdown::{self, SEQ_COLUMN};
 use crate::table::TableSource;
@@ -61,6 +61,7 @@ pub(crate) struct Scan {
 impl Scan {
     pub fn new(
         source: &TableSource,
+        reader: SliceReader,
         state: &dyn Session,
         projection: Vec<usize>,
         filters: &[Expr],
@@ -69,7 +70,6 @@ impl Scan {
         let whole = source.schema();
         let table = Arc::clone(&source.table);
         let (filter, condition) = filter::compile(&whole, state, filters)?.unzip();
-        let reader = source.reader(state)?;
         let restrictions: Vec<_> = filters
             .iter()
             .flat_map(|filter| pushdown::restrictions(filter, &table.def))
@@ -82,7 +82,7 @@ impl Scan {
         Ok(Self {
             schema: Arc::new(whole.project(&projection)?),
             range: Restriction::seqs(&restrictions, &table.def),
-            listed: finder.list(LISTED_ROWS_MAX).map_err(external)?,
+            listed: finder.list(reader.listed_rows_max()).map_err(external)?,
             restrictions,
             partner: None,
             wanted: Arc::new(Wanted {
@@ -138,7 +138,9 @@ impl TableScan {
     /// few for that.
     pub fn in_partitions(&self, count: usize) -> Result<Option<Self>> {
         let scan = &self.scan;
+        // Where ranges begin and end depends on all rows, also those that a permit hides (I16).
         let is_whole_range = scan.listed.is_none()
+            && scan.reader.permit().is_none()
             && scan.partner.is_none()
             && scan.table.def.kind != TableKind::Stream;
         if !is_whole_range || self.partitions > 1 || self.limit.is_some() {

@@ -302,7 +302,7 @@ impl Shared {
         };
         let engine = self.query_engine()?;
         let caller = system::served::reader();
-        let state = engine.session(&caller, &context);
+        let state = engine.session(self.engine.permits(), &caller, &context);
         let (rows, _counted) = memory::with_constants(engine.reservation(), || {
             let world = World::new(
                 &self.engine,
@@ -368,7 +368,9 @@ impl Work {
     }
 
     fn plan_uncounted(self) -> Result<Planned, Error> {
-        let state = self.engine.session(&self.caller, &self.context);
+        let state = self
+            .engine
+            .session(self.shared.engine.permits(), &self.caller, &self.context);
         let shared = &self.shared;
         let world = World::new(
             &shared.engine,

@@ -13,6 +13,7 @@ pub(crate) mod manifest;
 mod metrics;
 mod namespaces;
 mod pages;
+pub(crate) mod policies;
 mod saved_queries;
 pub(crate) mod served;
 mod server_logs;
@@ -77,6 +78,7 @@ const TABLES: &[ServerTable] = &[
     manifest::TABLE,
     metrics::TABLE,
     namespaces::TABLE,
+    policies::TABLE,
     saved_queries::HISTORY,
     saved_queries::TABLE,
     table_schemas::SCHEMAS,

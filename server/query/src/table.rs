@@ -6,13 +6,14 @@ use std::sync::Arc;
 use arrow::datatypes::{Schema, SchemaRef};
 use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
-use datafusion::common::{Result, internal_datafusion_err};
+use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
-use kalam_engine::Table;
+use kalam_engine::{Permits, Table};
 use kalam_model::{Caller, Timestamp};
-use kalam_store::{Slice, SliceReader, Snapshot, arrow_types};
+use kalam_store::{SliceReader, arrow_types};
 
+use crate::context::Moment;
 use crate::encode::KEY_KEY;
 use crate::pushdown;
 use crate::scan::{Scan, TableScan};
@@ -27,7 +28,8 @@ pub(crate) enum SeqColumn {
 /// Who reads, and the rows as they were when the statement began (I4).
 pub(crate) struct Reading {
     pub caller: Caller,
-    pub snapshot: Snapshot,
+    pub permits: Arc<Permits>,
+    pub moment: Moment,
     /// Decides which rows of a STREAM table have expired.
     pub now: Timestamp,
 }
@@ -46,23 +48,13 @@ impl TableSource {
         }
     }
 
-    /// The slice of the session's caller, whose right was checked with the names of the query.
-    pub fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
-        let Table { def, layouts, .. } = &*self.table;
-        let reader = |reading: Arc<Reading>| {
-            let scope = reading.caller.may_read(def).ok()?;
-            Some(SliceReader::new(
-                &reading.snapshot,
-                layouts,
-                Slice::new(def.number, &scope),
-                reading.now,
-            ))
-        };
-        state
-            .config()
-            .get_extension()
-            .and_then(reader)
-            .ok_or_else(|| internal_datafusion_err!("a scan without a reader"))
+    /// The rows of the session's caller, whose right to the table was checked with the names of the query.
+    async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
+        let reading = state.config().get_extension::<Reading>();
+        let reading = reading.ok_or_else(|| internal_datafusion_err!("a scan without a reader"))?;
+        let rights = reading.moment.rights(&reading.permits, &reading.caller);
+        let reader = rights.reader(&self.table, reading.now).await;
+        reader.map_err(|error| DataFusionError::External(Box::new(crate::Error::Engine(error))))
     }
 }
 
@@ -121,7 +113,7 @@ impl TableProvider for TableSource {
             Some(projection) => projection.clone(),
             None => (0..self.schema.fields().len()).collect(),
         };
-        let scan = Scan::new(self, state, projection, filters)?;
+        let scan = Scan::new(self, self.reader(state).await?, state, projection, filters)?;
         Ok(Arc::new(TableScan::new(scan, limit)?))
     }
 }

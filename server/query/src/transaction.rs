@@ -4,12 +4,13 @@
 //! the planner would have to run over rows that the transaction has written is refused.
 
 use kalam_link_core::http::SqlRequest;
-use kalam_model::Caller;
+use kalam_model::{Caller, Purpose};
 use kalam_sql::statement::{Cell, InsertSource, Statement};
 
 use crate::cache::Prepared;
 use crate::call::Call;
 use crate::ddl;
+use crate::dml::permits::Required;
 use crate::dml::work::{Extent, Work};
 use crate::dml::{self, Draft, Step};
 use crate::error::Error;
@@ -166,10 +167,14 @@ pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Erro
     };
     if let Statement::Select(_) = step.statement
         && let Some(read) = PointRead::open(call, &call.catalog(), step.prepared, query)?
-        && work.has_written(&read.table)
+        && work.has_changed(call.caller, &read.table)
     {
         let id = work.slice(&read.table, &read.scope);
-        if let Some(answer) = read.answer(call, Source::Pending(work, id)).await? {
+        let required = Required::of(call, work, &read.table.def, &[Purpose::Read]).await?;
+        if let Some(answer) = read
+            .answer(call, Source::Pending(work, id, &required))
+            .await?
+        {
             return Ok(Draft::of_answer(answer));
         }
     }
@@ -221,7 +226,7 @@ fn require_unwritten(
         };
         let written = catalog
             .table(&id)
-            .is_some_and(|table| work.has_written(table));
+            .is_some_and(|table| work.has_changed(call.caller, table));
         let is_view = catalog
             .view(&id)
             .is_some_and(|view| visible::sees_view(&catalog, call.caller, view));

@@ -46,13 +46,8 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<IndexStatement>,
                 index: input.table("the name of an index")?,
             }
         } else if input.eat("SHOW INDEXES") || input.eat("SHOW INDEX") {
-            let names_table = ["FOR TABLE", "FOR", "FROM", "ON"]
-                .into_iter()
-                .any(|words| input.eat(words));
             IndexStatement::Show {
-                table: names_table
-                    .then(|| input.table("the name of a table"))
-                    .transpose()?,
+                table: input.shown_table()?,
             }
         } else {
             return Ok(None);

@@ -289,6 +289,16 @@ impl<'a> Input<'a> {
         })
     }
 
+    /// The table that SHOW asks about, if it names one.
+    pub fn shown_table(&mut self) -> Result<Option<TableRef>, Error> {
+        let names_table = ["FOR TABLE", "FOR", "FROM", "ON"]
+            .into_iter()
+            .any(|words| self.eat(words));
+        names_table
+            .then(|| self.table("the name of a table"))
+            .transpose()
+    }
+
     pub fn new_table(&mut self, what: &str) -> Result<TableRef, Error> {
         let table = self.table(what)?;
         check_new_identifier(&table.name)?;

@@ -24,6 +24,7 @@ mod params;
 mod parse;
 pub mod plain;
 mod point_filter;
+pub mod policy;
 mod predicate;
 mod query;
 mod restrictions;

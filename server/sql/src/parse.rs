@@ -296,6 +296,8 @@ fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Erro
         Some(Statement::Storage(Box::new(statement)))
     } else if let Some(statement) = crate::index::statement(input)? {
         Some(Statement::Index(statement))
+    } else if let Some(statement) = crate::policy::statement(input)? {
+        Some(Statement::Policy(statement))
     } else {
         crate::saved_query::statement(input)?.map(Statement::SavedQuery)
     })

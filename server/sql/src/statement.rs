@@ -7,6 +7,7 @@ use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};
 use sqlparser::ast;
 
 use crate::index::IndexStatement;
+use crate::policy::PolicyStatement;
 use crate::saved_query::SavedQueryStatement;
 use crate::storage::StorageStatement;
 use crate::subscribe::Subscription;
@@ -97,6 +98,7 @@ pub enum Statement {
     },
 
     Index(IndexStatement),
+    Policy(PolicyStatement),
     /// Storages, segments and jobs.
     Storage(Box<StorageStatement>),
 

@@ -86,6 +86,7 @@ pub(crate) fn table_with_key(key: &[&str]) -> TableDef {
         primary_key: key.iter().map(id_of).collect(),
         columns,
         options: TableOptions::default(),
+        policies: None,
         schema_version: 1,
         next_column: ColumnId(100),
         comment: None,

@@ -9,7 +9,9 @@ use std::sync::atomic::Ordering;
 
 use rocksdb::{ReadOptions, WriteBatch, WriteOptions};
 
-use crate::db::{FORMAT_VERSION, FORMAT_WITHOUT_INDEXES, Family, Inner, Reader, Visit};
+use crate::db::{
+    FORMAT_VERSION, FORMAT_WITH_INDEXES, FORMAT_WITHOUT_INDEXES, Family, Inner, Reader, Visit,
+};
 use crate::error::Error;
 use crate::{meta, wal};
 
@@ -175,6 +177,12 @@ impl Batch {
 
     /// The same for servers that know no indexes: their writes would leave rows out of them.
     pub fn use_indexes(&mut self) -> Result<(), Error> {
+        self.raise_format(FORMAT_WITH_INDEXES)
+    }
+
+    /// The same for servers that know no policies, topics, API keys and accounts of OIDC providers: they would give out rows
+    /// that a policy hides, and leave changes out of a topic.
+    pub fn use_format_4(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_VERSION)
     }
 

@@ -25,7 +25,10 @@ use crate::wal::{self, Damage};
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
 /// The newest version of the storage format. Rises when an older server could misread the data.
-pub(crate) const FORMAT_VERSION: u32 = 3;
+pub(crate) const FORMAT_VERSION: u32 = 4;
+
+/// A folder with indexes has this version until it gets its first policy, topic, API key or account of an OIDC provider.
+pub(crate) const FORMAT_WITH_INDEXES: u32 = 3;
 
 /// A folder with segments or storages has this version until it gets its first index.
 pub(crate) const FORMAT_WITHOUT_INDEXES: u32 = 2;

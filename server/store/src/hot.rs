@@ -8,7 +8,9 @@ use kalam_model::{RowKey, SLOTS, Scope, SeqRange, Slot, TableNumber};
 use crate::batch::Batch;
 use crate::db::{Family, Reader};
 use crate::error::Error;
+use crate::index;
 use crate::key::{self, Slice};
+use crate::slice::Permitted;
 use crate::snapshot::{Cursor, Item, Snapshot};
 
 /// First byte of the values of `keys` and `tombstones`.
@@ -486,16 +488,41 @@ impl Scan {
 }
 
 /// The seqs that keys or index entries lead to, in their order, read as far as asked for.
-pub(crate) struct KeyScan(Walk);
+pub(crate) struct KeyScan {
+    walk: Walk,
+    prefix_bytes: usize,
+    permitted: Option<Permitted>,
+}
 
 impl KeyScan {
     pub fn new(snapshot: &Snapshot, prefix: &[u8], range: &KeyRange, direction: Direction) -> Self {
-        Self(Walk::new(
-            snapshot,
-            Family::Keys,
-            range.under(prefix),
-            direction,
-        ))
+        Self {
+            walk: Walk::new(snapshot, Family::Keys, range.under(prefix), direction),
+            prefix_bytes: prefix.len(),
+            permitted: None,
+        }
+    }
+
+    /// Leaves out what the permit does not admit.
+    pub fn within(self, permitted: Option<Permitted>) -> Self {
+        Self { permitted, ..self }
+    }
+
+    fn next_seq(&mut self) -> Result<Option<SeqId>, Error> {
+        while let Some((stored, value)) = self.walk.next()? {
+            let (seq, key_bytes) = split_seq(value)?;
+            let Some(permitted) = &self.permitted else {
+                return Ok(Some(seq));
+            };
+            let key = match &stored[self.prefix_bytes..] {
+                key if key_bytes.is_empty() => key,
+                entry => index::split_entry(entry, key_bytes)?.1,
+            };
+            if permitted.admits_key(&RowKey(key.to_vec()))? {
+                return Ok(Some(seq));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -503,8 +530,7 @@ impl Iterator for KeyScan {
     type Item = Result<SeqId, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let entry = self.0.next().transpose()?;
-        Some(entry.and_then(|(_, value)| Ok(split_seq(value)?.0)))
+        self.next_seq().transpose()
     }
 }
 

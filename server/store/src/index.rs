@@ -138,12 +138,7 @@ impl<'a> Entries<'a> {
     /// What is stored does not say whether the values are exclusive.
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<IndexEntry, Error> {
         let (rest, (seq, key_bytes)) = (&key[self.prefix.len()..], hot::split_seq(value)?);
-        let values_bytes = key_bytes
-            .try_into()
-            .ok()
-            .and_then(|bytes| rest.len().checked_sub(u16::from_be_bytes(bytes).into()));
-        let (values, key) =
-            rest.split_at(values_bytes.ok_or(Error::corrupt("index entry", "has no primary key"))?);
+        let (values, key) = split_entry(rest, key_bytes)?;
         Ok(IndexEntry {
             values: IndexValues {
                 bytes: values.to_vec(),
@@ -153,4 +148,16 @@ impl<'a> Entries<'a> {
             seq,
         })
     }
+}
+
+/// The indexed values and the primary key of an entry. `key_bytes` is what follows the seq in its value.
+pub(crate) fn split_entry<'a>(
+    entry: &'a [u8],
+    key_bytes: &[u8],
+) -> Result<(&'a [u8], &'a [u8]), Error> {
+    let values_bytes = key_bytes
+        .try_into()
+        .ok()
+        .and_then(|bytes| entry.len().checked_sub(u16::from_be_bytes(bytes).into()));
+    Ok(entry.split_at(values_bytes.ok_or(Error::corrupt("index entry", "has no primary key"))?))
 }

@@ -81,6 +81,8 @@ pub const INDEX_COPIES: Space<(GroupId, TableNumber, IndexNumber), IndexDef> =
 pub const SWEEPS: Space<Slice, Sweep> = Space::new(27, "sweep");
 /// Saved queries and history, by account, list and name.
 pub const QUERIES: Space<(UserId, QueryList, String), SavedQuery> = Space::new(28, "saved query");
+/// When the rows that a policy reads for a user changed last, by their table and that user. The empty name stands for everybody.
+pub const MEMBER_CHANGES: Space<(TableNumber, String), SeqId> = Space::new(29, "membership change");
 
 /// Name in [`COUNTERS`] of the next number of a table or index.
 pub const TABLE_COUNTER: &str = "table";
@@ -387,6 +389,7 @@ impl MetaKey for TableNumber {
 }
 
 impl PrefixOf<(TableNumber, u32)> for TableNumber {}
+impl PrefixOf<(TableNumber, String)> for TableNumber {}
 
 impl MetaKey for IndexNumber {
     fn push_to(&self, bytes: &mut Vec<u8>) {

@@ -1,15 +1,19 @@
 //! The rows of one slice in one snapshot, wherever they lie. Queries, conditional writes and live loads read through this
 //! alone, and get rows in seq order: segments without their dead rows, then RocksDB. Nothing is merged by key (I14).
 //!
-//! A future that meets only hot rows is ready when it is first polled. None needs a runtime.
+//! A reader with a permit gives nothing of the other rows: no key, seq, tombstone or count, and no filter sees them (I16).
+//!
+//! Without a permit, a future that meets only hot rows is ready when it is first polled. None needs a runtime.
 
 mod cold;
 mod decode;
 mod finder;
 mod first_rows;
+mod gathered;
 mod hot;
 mod lookup;
 mod path;
+mod permitted;
 mod scan;
 mod search;
 mod wanted;
@@ -17,11 +21,14 @@ mod wanted;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use kalam_model::{Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp};
+use kalam_model::{
+    Permit, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp,
+};
 
 pub use finder::{Finder, LISTED_ROWS_MAX, Listed, Route, Via};
 pub use first_rows::FirstRows;
 pub use lookup::Lookup;
+pub(crate) use permitted::Permitted;
 pub use scan::{Batches, Rows};
 pub use search::RowSearch;
 pub use wanted::{Bounds, Columns, Filter, FilterError, Wanted};
@@ -49,6 +56,9 @@ const PART_ROWS: u64 = 65_536;
 /// Hot rows that are searched for together. Their blocks stay in memory meanwhile, however large.
 const SEARCHED_AT_ONCE: usize = 64;
 
+/// Rows that are listed for a reader with a permit: 8 MB of seqs. Beyond that a scan of the table costs about the same.
+const PERMITTED_ROWS_LISTED_MAX: usize = 1 << 20;
+
 /// Reads one slice.
 #[derive(Clone)]
 pub struct SliceReader {
@@ -59,6 +69,7 @@ pub struct SliceReader {
     stream_floor: Option<SeqId>,
     /// What is read of rows that come one by one; `None` is all.
     columns: Option<Arc<[usize]>>,
+    permitted: Option<Permitted>,
 }
 
 impl SliceReader {
@@ -73,6 +84,32 @@ impl SliceReader {
             stream_floor: (table.kind == TableKind::Stream)
                 .then(|| stream::floor_of(&table.options, now)),
             columns: None,
+            permitted: None,
+        }
+    }
+
+    /// Gives only the rows that a permit for reading admits, if there is one. Seqs that it is asked for must be its own.
+    #[must_use]
+    pub fn within(mut self, permit: Option<Arc<Permit>>) -> Self {
+        self.permitted = permit.map(|permit| Permitted {
+            permit,
+            layouts: Arc::clone(&self.layouts),
+        });
+        self
+    }
+
+    #[must_use]
+    pub fn permit(&self) -> Option<&Permit> {
+        self.permitted.as_ref().map(|permitted| &*permitted.permit)
+    }
+
+    /// Up to how many rows it pays to list them rather than to scan.
+    #[must_use]
+    pub const fn listed_rows_max(&self) -> usize {
+        if self.permitted.is_some() {
+            PERMITTED_ROWS_LISTED_MAX
+        } else {
+            LISTED_ROWS_MAX
         }
     }
 
@@ -92,11 +129,18 @@ impl SliceReader {
 
     /// The live version of a key. Keys are always in RocksDB.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
-        crate::hot::live_seq(&self.snapshot, &self.slice, key)
+        match crate::hot::live_seq(&self.snapshot, &self.slice, key)? {
+            Some(_) if !self.admits_key(key)? => Ok(None),
+            seq => Ok(seq),
+        }
     }
 
-    /// How many rows the slice has, if no more than `rows_max`. Of a STREAM table, which has no keys to count, it is not known.
+    /// How many rows the slice has, if no more than `rows_max`. It is not known of a STREAM table, which has no keys to count,
+    /// nor with a permit.
     pub fn few_rows(&self, rows_max: usize) -> Result<Option<usize>, Error> {
+        if self.permitted.is_some() {
+            return Ok(None);
+        }
         let keys = KeyScan::new(
             &self.snapshot,
             self.slice.prefix(),
@@ -137,13 +181,22 @@ impl SliceReader {
     }
 
     /// The first deletes after a seq.
-    pub fn tombstones(&self, after: SeqId, limit: usize) -> Result<Vec<Tombstone>, Error> {
-        crate::hot::tombstones(
-            &self.snapshot,
-            &self.slice,
-            (Bound::Excluded(after), Bound::Unbounded),
-            limit,
-        )
+    pub fn tombstones(&self, mut after: SeqId, limit: usize) -> Result<Vec<Tombstone>, Error> {
+        let mut found = Vec::new();
+        loop {
+            let seqs = (Bound::Excluded(after), Bound::Unbounded);
+            let page = crate::hot::tombstones(&self.snapshot, &self.slice, seqs, limit)?;
+            let is_last = page.len() < limit;
+            for tombstone in page {
+                after = tombstone.seq;
+                if found.len() < limit && self.admits_key(&tombstone.key)? {
+                    found.push(tombstone);
+                }
+            }
+            if is_last || found.len() == limit {
+                return Ok(found);
+            }
+        }
     }
 
     /// The rows of different seqs, as far as they live. Ask for many at once: a page of a segment is then decoded once.
@@ -238,6 +291,16 @@ impl SliceReader {
             parts.extend(SeqRange::new(first, last).split(hot_parts));
         }
         Ok(parts)
+    }
+
+    fn admits_key(&self, key: &RowKey) -> Result<bool, Error> {
+        let permitted = self.permitted.as_ref();
+        permitted.map_or(Ok(true), |permitted| permitted.admits_key(key))
+    }
+
+    fn admits_stored(&self, bytes: &[u8]) -> Result<bool, Error> {
+        let permitted = self.permitted.as_ref();
+        permitted.map_or(Ok(true), |permitted| permitted.admits_stored(bytes))
     }
 
     /// What rows are made of: their columns, then `_seq`.

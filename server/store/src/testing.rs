@@ -213,6 +213,7 @@ pub(crate) fn table(types: &[DataType]) -> TableDef {
         next_column: ColumnId(columns.len() as u32),
         columns,
         options: TableOptions::default(),
+        policies: None,
         schema_version: 1,
         comment: None,
         created_at: Timestamp(1),

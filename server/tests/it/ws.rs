@@ -8,6 +8,7 @@ mod hostile;
 mod isolation;
 mod msgpack;
 mod old_clients;
+mod policies;
 mod protocol;
 mod proxy;
 mod raw;

@@ -75,16 +75,16 @@ impl Way {
 }
 
 /// What rounds gave.
-struct Rounds {
+pub struct Rounds {
     /// Until the last subscriber had it, in µs.
-    last: Histogram<u64>,
+    pub last: Histogram<u64>,
     /// Until each subscriber had it, in µs.
     each: Histogram<u64>,
-    cpu: Duration,
+    pub cpu: Duration,
 }
 
 impl Rounds {
-    fn new() -> Result<Self, Failure> {
+    pub fn new() -> Result<Self, Failure> {
         Ok(Self {
             last: Histogram::new(3)?,
             each: Histogram::new(3)?,
@@ -132,10 +132,10 @@ async fn measure(
 }
 
 /// The subscribers of one turn.
-struct Turn<'a> {
-    swarm: &'a Swarm,
-    duration: Duration,
-    subscribers: u64,
+pub struct Turn<'a> {
+    pub swarm: &'a Swarm,
+    pub duration: Duration,
+    pub subscribers: u64,
 }
 
 /// Also returns what the server said, for the floor to say.
@@ -158,7 +158,7 @@ async fn ours(
                     ids,
                 )
             }
-            _ => Trigger::Http(stage.client().await?, ids),
+            _ => Trigger::Http(stage.client().await?, ids, Table::Feed, 0),
         };
         sample = turn
             .run(&mut trigger, &|| stage.server.cpu(), rounds)
@@ -223,7 +223,7 @@ async fn of_peer(peer: &Peer, turn: &Turn<'_>, rounds: &mut Rounds) -> Result<()
 
 impl Turn<'_> {
     /// Adds rounds; returns the first change as a frame.
-    async fn run(
+    pub async fn run(
         &self,
         trigger: &mut Trigger,
         cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
@@ -254,8 +254,9 @@ impl Turn<'_> {
     }
 }
 
-enum Trigger {
-    Http(Client, Ids),
+pub enum Trigger {
+    /// With the conversation that the rows are for.
+    Http(Client, Ids, Table, u64),
     Socket(Socket, Ids),
     Floor(Control, Order, Vec<u8>),
     Stack(Client),
@@ -267,8 +268,9 @@ impl Trigger {
         let sent_ns = now_ns();
         let marker = Marker { sent_ns, target: 0 };
         match self {
-            Self::Http(client, ids) => {
-                let body = row_body(Table::Feed, ids.next(), marker);
+            Self::Http(client, ids, table, target) => {
+                let target = *target;
+                let body = row_body(*table, ids.next(), Marker { target, ..marker });
                 client.sql_body(body).await?;
             }
             Self::Socket(socket, ids) => {

@@ -5,7 +5,7 @@ use kalam_model::{
 };
 use kalam_store::{Batch, meta};
 
-use super::{Applier, Refusal};
+use super::{Applier, Refusal, policy_needs};
 use crate::catalog::Table;
 
 impl Applier {
@@ -106,6 +106,10 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
+        policy_needs::check_alter(&self.catalog, &stored.def, &table)?;
+        if table.policies.is_some() {
+            batch.use_format_4()?;
+        }
         store_table(batch, &table);
         self.change_catalog().put_table_version(table.clone());
         Ok(Applied::Table(table))
@@ -117,7 +121,7 @@ impl Applier {
         id: &TableId,
         number: TableNumber,
     ) -> Result<Applied, Refusal> {
-        self.stored_table(id, number)?;
+        policy_needs::check_drop_table(&self.catalog, &self.stored_table(id, number)?.def)?;
         meta::TABLES.delete(batch, id);
         meta::TABLE_HISTORY.delete_under(batch, &number)?;
         meta::INDEXES.delete_under(batch, &number)?;

@@ -13,6 +13,7 @@ use kalam_store::meta::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_codec, stream};
 
 use super::index::IndexWriter;
+use super::member_changes::MemberChange;
 use super::{Applier, Refusal};
 
 /// A table as one write sees it.
@@ -21,7 +22,7 @@ struct Target<'a> {
     number: TableNumber,
     slice: &'a Slice,
     indexes: IndexWriter<'a>,
-    /// Whether subscribers are to learn of its changes. What apply writes does not depend on it (I2).
+    /// Whether its changes are collected, for subscribers or policies. What apply writes does not depend on subscribers (I2).
     watched: bool,
     /// The segment of the slice that is being made.
     begun: Option<&'a Begun>,
@@ -39,6 +40,7 @@ struct Target<'a> {
 struct Aftermath {
     folders: Vec<SliceFolder>,
     untold: Vec<Slice>,
+    members: Vec<MemberChange>,
 }
 
 impl Applier {
@@ -64,7 +66,9 @@ impl Applier {
             } else {
                 durable = true;
             }
+            let (table, told) = (write.table, self.effects.changes.len());
             next = self.write_slice(batch, write, &layouts, (first, next), &mut aftermath)?;
+            self.note_members(table, told, SeqId(next.0 - 1), &mut aftermath);
         }
         let outcome = outcome(first, next);
         if let Some(request) = &command.request {
@@ -76,6 +80,10 @@ impl Applier {
         self.last_seq = self.last_seq.max(outcome.last_seq);
         self.durable |= durable;
         self.effects.untold.extend(aftermath.untold);
+        for change in aftermath.members {
+            change.store(batch);
+            self.effects.members.push(change);
+        }
         for folder in aftermath.folders {
             self.ask_for(batch, FileWork::Folder(folder));
         }
@@ -103,7 +111,7 @@ impl Applier {
         let mut target = Target {
             layouts,
             number: table,
-            watched: self.watched.contains(&table),
+            watched: self.watched.contains(&table) || self.member_queries.contains_key(&table),
             begun: self.begun.get(&slice),
             slice: &slice,
             indexes: IndexWriter::new(layouts.current(), indexes, &slice, first),
@@ -151,6 +159,28 @@ impl Applier {
             self.effects.grown.push(((table, scope), target.gained));
         }
         Ok(next)
+    }
+
+    /// What the changes from the position `told` on mean to the policies that read their table. `last` is the newest seq.
+    fn note_members(
+        &self,
+        table: TableNumber,
+        told: usize,
+        last: SeqId,
+        aftermath: &mut Aftermath,
+    ) {
+        let Some(queries) = self.member_queries.get(&table) else {
+            return;
+        };
+        for change in &self.effects.changes[told..] {
+            let of_query = |query| MemberChange::all_of(change, query);
+            aftermath.members.extend(queries.iter().flat_map(of_query));
+        }
+        if aftermath.untold.iter().any(|slice| slice.table() == table) {
+            aftermath
+                .members
+                .push(MemberChange::of_anybody(table, last));
+        }
     }
 
     /// The group's own copy decides, so that every replica does alike.

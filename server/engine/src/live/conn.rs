@@ -322,6 +322,7 @@ impl Conn {
                 Event::Change { slot, change } => self.changed(slot, change, now),
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),
+                Event::RightsChanged { slot } => self.rights_changed(slot, now),
                 Event::Killed { slot } => self.end(
                     slot,
                     LiveErrorCode::SubscriptionKilled,

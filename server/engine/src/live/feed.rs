@@ -6,13 +6,14 @@ use std::sync::{Arc, OnceLock};
 use kalam_link_core::codec::{ChangeBody, ChangeParts, RowEncoder};
 use kalam_link_core::message::{ChangeReason, ChangeType, Serialization, SubscribeOptions};
 use kalam_link_core::{SubscriptionId, Value};
-use kalam_model::{Change, ChangeKind, Row, SeqId, Timestamp};
+use kalam_model::{Change, ChangeKind, Permit, Row, SeqId, Timestamp};
 use kalam_sql::{LiveQuery, Predicate};
 use kalam_store::Slice;
 use parking_lot::Mutex;
 
 use super::queue::{ConnQueue, Slot};
 use super::served::is_served;
+use super::viewer::Viewer;
 use crate::catalog::{Catalog, Table};
 
 /// What queries have in common that select and order alike: all but their filter and their limit.
@@ -79,7 +80,9 @@ impl Shape {
 pub(crate) struct FeedKey {
     pub(crate) slice: Arc<Slice>,
     pub(crate) schema_version: u32,
-    /// SQL, parameters and, if the query depends on it, the user.
+    /// So no text makes a feed without a permit one of those who need one.
+    pub(crate) has_viewer: bool,
+    /// SQL, parameters and, if the query or its rows depend on it, the user.
     pub(crate) text: Arc<str>,
 }
 
@@ -90,6 +93,8 @@ pub(crate) struct Feed {
     pub(crate) shape: Arc<Shape>,
     /// None lets every row pass.
     pub(crate) predicate: Option<Predicate>,
+    /// None unless policies hide rows from the subscribers, who are all one user then.
+    pub(crate) viewer: Option<Box<Viewer>>,
     /// Rows of the window, if it is one.
     pub(crate) limit: Option<u16>,
     /// The beginning of the text that is SQL.
@@ -242,8 +247,8 @@ impl Feed {
     }
 
     /// What a change of the slice means to the query: nothing, or a change of its result. An error is the query's.
-    pub(crate) fn judge(&self, change: &Arc<Change>) -> Result<Option<Routed>, kalam_sql::Error> {
-        let effect = match &change.kind {
+    pub(crate) fn judge(&self, change: &Change) -> Result<Option<Effect>, kalam_sql::Error> {
+        Ok(match &change.kind {
             ChangeKind::Insert { new } => self
                 .matches(new, change.seq)?
                 .then_some(Effect::Insert { reason: None }),
@@ -263,14 +268,26 @@ impl Feed {
                     (false, false) => None,
                 }
             }
-        };
-        Ok(effect.map(|effect| Routed::new(Arc::clone(change), Arc::clone(&self.shape), effect)))
+        })
     }
 
+    /// The filter never sees a row that the permit hides (I16).
     pub(crate) fn matches(&self, row: &Row, seq: SeqId) -> Result<bool, kalam_sql::Error> {
+        if self.permit().is_some_and(|permit| !permit.admits(&row.0)) {
+            return Ok(false);
+        }
         self.predicate
             .as_ref()
             .map_or(Ok(true), |predicate| predicate.matches(&row.0, seq))
+    }
+
+    pub(crate) fn permit(&self) -> Option<&Arc<Permit>> {
+        self.viewer.as_ref().map(|viewer| &viewer.permit)
+    }
+
+    /// Whether it has ended because its user's memberships changed.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.viewer.as_deref().is_some_and(Viewer::is_outdated)
     }
 
     /// Its subscribers read what they missed from storage.
@@ -315,7 +332,7 @@ pub(crate) enum Effect {
     Delete { reason: Option<ChangeReason> },
 }
 
-/// A change on its way to those who subscribe to one feed. Encoded at most once in each form, by whoever sends it first.
+/// A change on its way to those who subscribe to feeds of one shape. Encoded at most once in each form, by whoever sends it first.
 #[derive(Debug)]
 pub(crate) struct Routed {
     pub(crate) change: Arc<Change>,
@@ -329,18 +346,23 @@ pub(crate) struct Routed {
 }
 
 impl Routed {
-    fn new(change: Arc<Change>, shape: Arc<Shape>, effect: Effect) -> Self {
+    pub(crate) fn new(change: Arc<Change>, shape: Arc<Shape>, effect: Effect, more: bool) -> Self {
         // Room for the object itself and what stands around rows.
         const FIXED_BYTES: usize = 160;
         Self {
             bytes: FIXED_BYTES + change.memory_bytes(),
             change,
             effect,
-            more: false,
+            more,
             shape,
             json: OnceLock::new(),
             msgpack: OnceLock::new(),
         }
+    }
+
+    /// Whether the same change would be sent to such a feed in the same bytes.
+    pub(crate) fn fits(&self, shape: &Arc<Shape>, effect: Effect, more: bool) -> bool {
+        Arc::ptr_eq(&self.shape, shape) && self.effect == effect && self.more == more
     }
 
     /// Memory that it occupies while it waits, about.

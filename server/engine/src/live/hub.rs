@@ -14,9 +14,10 @@ use kalam_model::{Change, SeqId, TableNumber, Timestamp, UserId};
 use kalam_store::Slice;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-use super::feed::{Feed, FeedKey, Subscriber};
+use super::feed::{Feed, FeedKey, Routed, Subscriber};
 use super::index::Index;
-use super::queue::{ConnQueue, Connected, Event, Peer};
+use super::queue::{ConnQueue, Connected, Event, Peer, Slot};
+use crate::apply::member_changes::MemberChange;
 use crate::error::Error;
 use crate::published::{Effects, Published};
 
@@ -25,6 +26,9 @@ const COMMITS_MAX: usize = 4_096;
 
 /// Bytes of rows that may wait for the router.
 const WAITING_BYTES_MAX: usize = 32 << 20;
+
+/// Forms of one change that are kept for further feeds. Each is compared with every feed that gets the change.
+const SHARED_FORMS_MAX: usize = 8;
 
 /// Membership of a subscription in its feed; ends when it is dropped.
 pub(crate) struct Membership {
@@ -62,6 +66,8 @@ pub(crate) struct Committed {
     changes: Vec<Change>,
     /// Slices with changes that are not among those.
     untold: BTreeSet<Slice>,
+    /// Changes of the rows that policies read.
+    members: Vec<MemberChange>,
     /// Whether tables were altered or dropped.
     altered: bool,
     bytes: usize,
@@ -70,8 +76,15 @@ pub(crate) struct Committed {
 impl Committed {
     /// Takes what concerns subscribers out of the effects; `None` if nothing does.
     pub(crate) fn take(effects: &mut Effects) -> Option<Self> {
+        let member_bytes = effects.members.iter().map(MemberChange::memory_bytes);
         let committed = Self {
-            bytes: effects.changes.iter().map(Change::memory_bytes).sum(),
+            bytes: effects
+                .changes
+                .iter()
+                .map(Change::memory_bytes)
+                .chain(member_bytes)
+                .sum(),
+            members: std::mem::take(&mut effects.members),
             changes: std::mem::take(&mut effects.changes),
             untold: std::mem::take(&mut effects.untold),
             altered: effects.catalog.is_some(),
@@ -110,6 +123,8 @@ pub(crate) struct Hub {
 struct Lost {
     /// Tables with changes that were left out.
     tables: BTreeSet<TableNumber>,
+    /// Those of them in which memberships changed.
+    member_tables: BTreeSet<TableNumber>,
     altered: bool,
 }
 
@@ -259,8 +274,17 @@ impl Hub {
     }
 
     /// What one commit means to each subscriber, in commit order.
-    pub(crate) fn route(&self, committed: Committed) {
+    pub(crate) fn route(&self, mut committed: Committed) {
         let lost = std::mem::take(&mut *self.lost.lock());
+        let of_anybody = |table: &TableNumber| MemberChange::of_anybody(*table, SeqId(u64::MAX));
+        committed
+            .members
+            .extend(lost.member_tables.iter().map(of_anybody));
+        // Before any change: who has left a room gets nothing that was written there afterwards (I16).
+        if !committed.members.is_empty() {
+            let outdated = self.index.lock().take_outdated(&committed.members);
+            self.end_feeds(&outdated, |slot| Event::RightsChanged { slot });
+        }
         if !lost.tables.is_empty() {
             self.overflow_tables(&lost.tables);
         }
@@ -287,10 +311,11 @@ impl Hub {
     fn route_changes(&self, changes: Vec<Change>) {
         let changes: Vec<_> = changes.into_iter().map(Arc::new).collect();
         let mut feeds = Vec::new();
+        let mut forms = Vec::new();
         if let [change] = &changes[..] {
             return self
                 .candidates(change, &mut feeds)
-                .for_each(|feed| deliver(&feed, change, change.seq));
+                .for_each(|feed| deliver(&feed, change, change.seq, &mut forms));
         }
         // From behind, for the last change that means something to each feed. The feed is kept so that no other gets its address.
         let mut lasts = BTreeMap::new();
@@ -304,11 +329,12 @@ impl Hub {
             }
         }
         for change in &changes {
+            forms.clear();
             for feed in self.candidates(change, &mut feeds) {
                 if let Some(&(last, _)) = lasts.get(&Arc::as_ptr(&feed))
                     && change.seq <= last
                 {
-                    deliver(&feed, change, last);
+                    deliver(&feed, change, last, &mut forms);
                 }
             }
         }
@@ -359,6 +385,8 @@ impl Hub {
         lost.tables.extend(tables_of(&committed.changes));
         lost.tables
             .extend(committed.untold.iter().map(Slice::table));
+        lost.member_tables
+            .extend(committed.members.iter().map(|change| change.table));
         lost.altered |= committed.altered;
     }
 
@@ -387,10 +415,14 @@ impl Hub {
             index.forget_shapes();
             older
         };
-        for feed in older {
+        self.end_feeds(&older, |slot| Event::TableChanged { slot });
+    }
+
+    /// Tells the subscribers of feeds that have left the index.
+    fn end_feeds(&self, feeds: &[Arc<Feed>], event: fn(Slot) -> Event) {
+        for feed in feeds {
             for subscriber in feed.subscribers.lock().iter() {
-                let slot = subscriber.slot;
-                subscriber.queue.push(Event::TableChanged { slot });
+                subscriber.queue.push(event(subscriber.slot));
             }
             self.unwatch(feed.key.slice.table());
         }
@@ -431,14 +463,21 @@ impl Hub {
 }
 
 /// Tells the subscribers of a feed what the change means to it. `last` is the last one of the commit that they are told.
-fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId) {
+/// `forms` are those in which other feeds got the change: each member of a room has a feed, and all share the bytes.
+fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<Routed>>) {
     match feed.judge(change) {
         Ok(None) => {}
-        Ok(Some(mut routed)) => {
-            routed.more = change.seq < last;
-            let routed = Arc::new(routed);
+        Ok(Some(effect)) => {
+            let (shape, more) = (&feed.shape, change.seq < last);
+            let known = forms.iter().position(|form| form.fits(shape, effect, more));
+            let at = known.unwrap_or_else(|| {
+                forms.truncate(SHARED_FORMS_MAX - 1);
+                let routed = Routed::new(Arc::clone(change), Arc::clone(shape), effect, more);
+                forms.push(Arc::new(routed));
+                forms.len() - 1
+            });
             for subscriber in feed.subscribers.lock().iter() {
-                subscriber.queue.push_change(subscriber.slot, &routed);
+                subscriber.queue.push_change(subscriber.slot, &forms[at]);
             }
         }
         // The query itself fails now: reading it again finds out how, and ends the subscription.

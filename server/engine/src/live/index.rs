@@ -1,5 +1,8 @@
 //! From a change to the feeds that it may concern: by table and scope, then by the value of a column that a feed's filter
-//! asks for, so that ten thousand subscriptions to `conversation_id = k` cost a change as much as one.
+//! asks for, so that ten thousand subscriptions to `conversation_id = k` cost a change as much as one. Where policies name a user's
+//! rooms, those do the same for a feed without such a filter.
+
+mod audiences;
 
 use std::borrow::Borrow;
 use std::collections::hash_map::{Entry, RandomState};
@@ -8,19 +11,31 @@ use std::hash::{BuildHasher as _, Hash, Hasher};
 use std::sync::{Arc, Weak};
 
 use kalam_link_core::Value;
-use kalam_model::{Change, ChangeKind, Row, TableNumber};
+use kalam_model::{Change, ChangeKind, Permit, Row, TableNumber, UserId};
 use kalam_sql::LiveQuery;
 use kalam_store::{Slice, key};
 
 use super::feed::{Feed, FeedKey, Shape};
+use crate::apply::member_changes::MemberChange;
 use crate::catalog::Table;
+use audiences::{Audiences, Room, take_from};
 
 /// All feeds of a node.
 #[derive(Default)]
 pub(crate) struct Index {
     slices: HashMap<Arc<Slice>, Routes>,
     shapes: HashMap<(TableNumber, u32), Vec<Weak<Shape>>>,
-    hasher: RandomState,
+    /// The feeds that have a viewer.
+    by_user: HashMap<UserId, Vec<Arc<Feed>>>,
+    hasher: ValueHasher,
+}
+
+/// How a feed is found among those of its slice.
+enum Place<'a> {
+    Equal(EqualColumn, ValueHash),
+    /// By the rooms that each rule of its permit lists.
+    Rooms(&'a Arc<Permit>),
+    Rest,
 }
 
 /// The feeds of one slice.
@@ -29,6 +44,7 @@ struct Routes {
     feeds: HashSet<ByKey>,
     /// Feeds whose filter has `column = constant`.
     equal: Vec<(EqualColumn, FeedsByValue)>,
+    audiences: Option<Box<Audiences>>,
     /// The others.
     rest: Vec<Arc<Feed>>,
 }
@@ -57,7 +73,7 @@ impl PartialEq for ByKey {
 impl Eq for ByKey {}
 
 /// A column in one version of the table.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct EqualColumn {
     schema_version: u32,
     index: usize,
@@ -65,6 +81,32 @@ struct EqualColumn {
 
 /// The hash of a value. Who is found by that of another value judges a row in vain, and no more.
 type ValueHash = u64;
+
+#[derive(Default)]
+struct ValueHasher(RandomState);
+
+impl ValueHasher {
+    /// `None` for NULL.
+    fn hash(&self, value: &Value) -> Option<ValueHash> {
+        Some(self.0.hash_one(key::encode_key(&[value])?))
+    }
+
+    /// Each row that the permit admits is in one of them.
+    fn rooms(&self, schema_version: u32, permit: &Permit) -> Vec<Room> {
+        let mut rooms = Vec::new();
+        for (index, set) in permit.rules().filter_map(|rule| rule.lists.first()) {
+            let column = EqualColumn {
+                schema_version,
+                index: *index,
+            };
+            let values = set.values().iter().filter_map(|value| self.hash(value));
+            rooms.extend(values.map(|value| (column, value)));
+        }
+        rooms.sort_unstable();
+        rooms.dedup();
+        rooms
+    }
+}
 
 /// Feeds that a row with some value may concern.
 #[derive(Default)]
@@ -119,8 +161,18 @@ impl Index {
         let slice = Arc::clone(&feed.key.slice);
         let routes = self.slices.entry(slice).or_default();
         routes.feeds.insert(ByKey(Arc::clone(feed)));
-        let Some((column, value)) = place else {
-            return routes.rest.push(Arc::clone(feed));
+        if let Some(viewer) = &feed.viewer {
+            let feeds = self.by_user.entry(viewer.user.clone()).or_default();
+            feeds.push(Arc::clone(feed));
+        }
+        let (column, value) = match place {
+            Place::Equal(column, value) => (column, value),
+            Place::Rooms(permit) => {
+                let rooms = || self.hasher.rooms(feed.key.schema_version, permit);
+                let audiences = routes.audiences.get_or_insert_default();
+                return audiences.insert(feed, permit, rooms);
+            }
+            Place::Rest => return routes.rest.push(Arc::clone(feed)),
         };
         let found = routes.equal.iter().position(|(known, _)| *known == column);
         let at = found.unwrap_or_else(|| {
@@ -136,9 +188,19 @@ impl Index {
             return;
         };
         routes.feeds.remove(&feed.key);
+        if let Some(viewer) = &feed.viewer {
+            let user = viewer.user.clone();
+            take_from(&mut self.by_user, user, |other| Arc::ptr_eq(other, feed));
+        }
         match place {
-            None => routes.rest.retain(|other| !Arc::ptr_eq(other, feed)),
-            Some((column, value)) => {
+            Place::Rest => routes.rest.retain(|other| !Arc::ptr_eq(other, feed)),
+            Place::Rooms(permit) => {
+                let rooms = || self.hasher.rooms(feed.key.schema_version, permit);
+                if let Some(audiences) = &mut routes.audiences {
+                    audiences.remove(feed, permit, rooms);
+                }
+            }
+            Place::Equal(column, value) => {
                 for (known, feeds) in &mut routes.equal {
                     if *known == column {
                         feeds.remove(value, feed);
@@ -152,19 +214,47 @@ impl Index {
         }
     }
 
-    /// Where a feed is found by the value of a column, if it is.
-    fn place(&self, feed: &Feed) -> Option<(EqualColumn, ValueHash)> {
-        let predicate = feed.predicate.as_ref()?;
-        let (index, value) = predicate.equality(&feed.table().def)?;
-        let column = EqualColumn {
-            schema_version: feed.key.schema_version,
-            index,
-        };
-        Some((column, self.hash_of(&value)?))
+    /// Takes out the feeds to which these changes may give other rows.
+    pub(crate) fn take_outdated(&mut self, changes: &[MemberChange]) -> Vec<Arc<Feed>> {
+        let mut outdated = Vec::new();
+        for change in changes {
+            let feeds: Vec<_> = match &change.member {
+                Some(member) => self.by_user.get(&member.user).into_iter().collect(),
+                None => self.by_user.values().collect(),
+            };
+            for feed in feeds.into_iter().flatten() {
+                if let Some(viewer) = &feed.viewer
+                    && viewer.is_concerned(&feed.table().def, change)
+                    && viewer.outdate()
+                {
+                    outdated.push(Arc::clone(feed));
+                }
+            }
+        }
+        outdated.iter().for_each(|feed| self.remove(feed));
+        outdated
     }
 
-    fn hash_of(&self, value: &Value) -> Option<ValueHash> {
-        Some(self.hasher.hash_one(key::encode_key(&[value])?))
+    fn place<'a>(&self, feed: &'a Feed) -> Place<'a> {
+        let pinned = feed
+            .viewer
+            .as_ref()
+            .and_then(|viewer| viewer.pinned.clone());
+        if let Some(permit) = feed.permit()
+            && (pinned.is_none() || permit.rules().next().is_none())
+            && permit.rules().all(|rule| !rule.lists.is_empty())
+        {
+            return Place::Rooms(permit);
+        }
+        let equality = pinned.or_else(|| feed.predicate.as_ref()?.equality(&feed.table().def));
+        let place = equality.and_then(|(index, value)| {
+            let column = EqualColumn {
+                schema_version: feed.key.schema_version,
+                index,
+            };
+            Some(Place::Equal(column, self.hasher.hash(&value)?))
+        });
+        place.unwrap_or(Place::Rest)
     }
 
     /// The one slice that is equal.
@@ -222,11 +312,19 @@ impl Index {
                 }
             }
         }
+        if let Some(audiences) = &routes.audiences {
+            // Rooms are columns of the key, which no update changes.
+            let value_in = |column: EqualColumn| {
+                let is_current = column.schema_version == version;
+                is_current.then(|| self.values_of(change, column.index).next())?
+            };
+            audiences.candidates(value_in, visit);
+        }
     }
 
     /// What the column holds before and after the change, each value once. NULL equals nothing.
     fn values_of(&self, change: &Change, column: usize) -> impl Iterator<Item = ValueHash> {
-        let value_in = |row: &Row| row.0.get(column).and_then(|value| self.hash_of(value));
+        let value_in = |row: &Row| row.0.get(column).and_then(|value| self.hasher.hash(value));
         let (first, second) = match &change.kind {
             ChangeKind::Insert { new } => (value_in(new), None),
             ChangeKind::Delete { old, .. } => (value_in(old), None),

@@ -10,9 +10,9 @@ use kalam_link_core::message::{
     SubscribeOptions,
 };
 use kalam_link_core::{ErrorCode, SubscriptionId};
-use kalam_model::{Caller, GroupId, Namespace, SeqId, TableId, Timestamp};
+use kalam_model::{Caller, Namespace, Permit, Purpose, SeqId, TableDef, TableId, Timestamp};
 use kalam_sql::Subscription;
-use kalam_store::{Slice, meta};
+use kalam_store::{Slice, Snapshot};
 
 use super::Live;
 use super::encode::{ShiftEncoder, acknowledgement, change_frame, without_key};
@@ -21,10 +21,13 @@ use super::hub::Membership;
 use super::index::Index;
 use super::load::{Gone, Interleaving, Load, LoadError, Pace, Pause, Rest, Step, View};
 use super::queue::{ConnQueue, Slot};
+use super::resume::{cannot_resume, had_other_rights, resync_message};
 use super::served::is_served;
+use super::viewer::Viewer;
 use super::window::{Placed, Window, check_limit};
 use crate::catalog::Table;
-use crate::gaps;
+use crate::error::Error;
+use crate::permits::Rights;
 
 /// Rows of a batch that a client may ask for.
 const BATCH_ROWS_MAX: u32 = 10_000;
@@ -240,7 +243,7 @@ impl LoadJob {
                 feed,
                 load,
                 batch_num,
-            } => context.batch(&subscriber, &feed, load, batch_num)?,
+            } => context.next_batch(&subscriber, &feed, load, batch_num)?,
             Work::Resume {
                 subscriber,
                 feed,
@@ -271,6 +274,8 @@ struct Context<'a> {
 
 type Progress = (Vec<Frame>, Next);
 
+const RIGHTS_CHANGED: Progress = (Vec::new(), Next::Anew(ResyncReason::RightsChanged));
+
 impl Context<'_> {
     fn begin(
         &self,
@@ -298,7 +303,9 @@ impl Context<'_> {
             let view = self.view(&membership.feed)?;
             // Nobody tells a feed that joined after the hub had ended those of an altered table. The table's catalog
             // was public before that, and also before any row of the new schema was written.
-            if membership.feed.is_current(&self.live.catalog()) {
+            if membership.feed.is_current(&self.live.catalog())
+                && self.has_rights(&membership.feed, &view)?
+            {
                 let (frames, next) = self.first(&membership, view, options, resync)?;
                 return Ok(Outcome::Begun {
                     membership,
@@ -306,6 +313,7 @@ impl Context<'_> {
                     next,
                 });
             }
+            self.pace.check_wanted()?;
         }
     }
 
@@ -324,10 +332,25 @@ impl Context<'_> {
             .map_err(|_| not_found(parsed))?;
         let query = parsed.bind(&table.def, params, &self.client.caller.user)?;
         let limit = check_limit(&query)?;
+        let caller = &self.client.caller;
+        let snapshot = caller
+            .needs_permit(&table.def)
+            .then(|| self.live.store.snapshot());
+        let permit = snapshot.map(|snapshot| self.permit(&table.def, &snapshot));
+        let viewer = permit.transpose()?.flatten().map(|permit| {
+            let predicate = query.predicate.as_ref();
+            Box::new(Viewer::new(
+                caller.user.clone(),
+                permit,
+                predicate,
+                &table.def,
+            ))
+        });
         let key = FeedKey {
             slice: Arc::new(Slice::new(table.def.number, &scope)),
             schema_version: table.def.schema_version,
-            text: self.feed_text(request),
+            has_viewer: viewer.is_some(),
+            text: self.feed_text(request, viewer.as_deref()),
         };
         let make = |index: &mut Index| Feed {
             shape: index.shape(&table, &query),
@@ -336,6 +359,7 @@ impl Context<'_> {
                 ..key.clone()
             },
             predicate: query.predicate,
+            viewer,
             limit,
             sql_bytes: u32::try_from(request.sql.len()).expect("messages are smaller"),
             params: request.params.clone().into(),
@@ -343,6 +367,40 @@ impl Context<'_> {
         };
         let subscriber = Arc::clone(subscriber);
         Ok(Membership::join(&self.live.hub, &key, subscriber, make))
+    }
+
+    fn with_rights<T>(
+        &self,
+        snapshot: &Snapshot,
+        ask: impl FnOnce(Rights<'_>) -> Result<T, Error>,
+    ) -> Result<T, LoadError> {
+        Ok(ask(Rights {
+            permits: &self.live.published.permits,
+            caller: &self.client.caller,
+            catalog: &self.live.catalog(),
+            snapshot,
+        })?)
+    }
+
+    /// The caller's permit to read, with the newest change of memberships that it has.
+    fn permit(
+        &self,
+        table: &TableDef,
+        snapshot: &Snapshot,
+    ) -> Result<Option<(Arc<Permit>, SeqId)>, LoadError> {
+        self.with_rights(snapshot, |rights| {
+            let permit = self.pace.wait(rights.permit(table, Purpose::Read))?;
+            Ok(permit.zip(Some(rights.changed_at(table, Purpose::Read)?)))
+        })
+    }
+
+    /// Whether the feed's permit holds for the rows of the view. The router may not have come to a change of memberships yet.
+    fn has_rights(&self, feed: &Feed, view: &View) -> Result<bool, LoadError> {
+        let (Some(viewer), View::Stored(snapshot)) = (&feed.viewer, view) else {
+            return Ok(true);
+        };
+        let permit = self.permit(&feed.table().def, snapshot)?;
+        Ok(permit.is_some_and(|(permit, _)| viewer.agrees_with(permit)))
     }
 
     /// The rows of the feed's table as they are now.
@@ -392,8 +450,8 @@ impl Context<'_> {
     }
 
     /// Two subscriptions share a feed if their text says the same to both. A query that may name the caller is not
-    /// shared between users; in a slice of one user it always may.
-    fn feed_text(&self, request: &Request) -> Arc<str> {
+    /// shared between users; in a slice of one user it always may. Nor is one shared between permits.
+    fn feed_text(&self, request: &Request, viewer: Option<&Viewer>) -> Arc<str> {
         let mut text = String::from(&*request.sql);
         for param in &request.params {
             text.push('\0');
@@ -403,7 +461,10 @@ impl Context<'_> {
             text.push('\0');
             text.push_str(self.client.caller.user.as_str());
         }
-        text.into()
+        match viewer {
+            Some(viewer) => format!("{text}\0{}\0{}", viewer.user, viewer.as_of).into(),
+            None => text.into(),
+        }
     }
 
     /// Acknowledgement and first rows.
@@ -423,6 +484,13 @@ impl Context<'_> {
             && reason.is_none()
         {
             reason = cannot_resume(feed, &view, seq)?;
+            if let (None, View::Stored(snapshot)) = (reason, &view)
+                && self.with_rights(snapshot, |rights| {
+                    had_other_rights(rights, &feed.table().def, seq)
+                })?
+            {
+                reason = Some(ResyncReason::RightsChanged);
+            }
         }
         if let Some(reason) = reason {
             from = None;
@@ -475,6 +543,20 @@ impl Context<'_> {
         Ok((frames, next))
     }
 
+    /// A load does not outlast the rights that it began with.
+    fn next_batch(
+        &self,
+        subscriber: &Subscriber,
+        feed: &Feed,
+        load: Box<Load>,
+        batch_num: u32,
+    ) -> Result<Progress, Refusal> {
+        if feed.viewer.is_some() && !self.has_rights(feed, &self.view(feed)?)? {
+            return Ok(RIGHTS_CHANGED);
+        }
+        self.batch(subscriber, feed, load, batch_num)
+    }
+
     fn batch(
         &self,
         subscriber: &Subscriber,
@@ -519,6 +601,9 @@ impl Context<'_> {
         {
             return Ok((Vec::new(), Next::Anew(reason)));
         }
+        if !self.has_rights(feed, &view)? {
+            return Ok(RIGHTS_CHANGED);
+        }
         let load = Load::again(view, rest)?;
         self.batch(subscriber, feed, Box::new(load), batch_num)
     }
@@ -534,6 +619,9 @@ impl Context<'_> {
         let view = self.view(feed)?;
         if let Some(reason) = cannot_resume(feed, &view, after)? {
             return Ok((Vec::new(), Next::Anew(reason)));
+        }
+        if !self.has_rights(feed, &view)? {
+            return Ok(RIGHTS_CHANGED);
         }
         let mut load = Load::since(view, after)?;
         let rows_max = self.client.batch_rows as usize;
@@ -574,6 +662,9 @@ impl Context<'_> {
         // Rows of a schema that the feed does not know would be taken for damaged ones.
         if !feed.is_current(&self.live.catalog()) {
             return Ok((Vec::new(), Next::Anew(ResyncReason::SchemaChanged)));
+        }
+        if !self.has_rights(feed, &view)? {
+            return Ok(RIGHTS_CHANGED);
         }
         let load = Load::all(view)?;
         let seq = load.rest.snapshot_seq;
@@ -692,46 +783,4 @@ fn not_found(parsed: &Subscription) -> Refusal {
         LiveErrorCode::NotFound,
         format!("table not found: `{namespace}.{}`", parsed.table.name),
     )
-}
-
-/// Why nobody can say what has changed since `from`, if so (I6).
-fn cannot_resume(feed: &Feed, view: &View, from: SeqId) -> Result<Option<ResyncReason>, Refusal> {
-    if feed.is_window() {
-        return Ok(Some(ResyncReason::WindowReloaded));
-    }
-    let View::Stored(snapshot) = view else {
-        return Ok(Some(ResyncReason::BelowResumeFloor));
-    };
-    let group = meta::RESUME_FLOOR
-        .get(snapshot, &GroupId::LOCAL)?
-        .unwrap_or_default();
-    let table = meta::TABLE_FLOORS
-        .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
-        .unwrap_or_default();
-    Ok(
-        if from > view.seq()? || gaps::is_left_out(snapshot, from)? {
-            Some(ResyncReason::AheadOfServer)
-        } else if from < table.schema {
-            Some(ResyncReason::SchemaChanged)
-        } else if from < group || from < table.tombstones {
-            Some(ResyncReason::BelowResumeFloor)
-        } else {
-            None
-        },
-    )
-}
-
-/// What a client that does not know `resync` is told.
-pub(crate) const fn resync_message(reason: ResyncReason) -> &'static str {
-    match reason {
-        ResyncReason::SchemaChanged => "the table was altered: subscribe again",
-        ResyncReason::BelowResumeFloor => {
-            "the resume point is older than what is kept of deleted rows: subscribe again"
-        }
-        ResyncReason::AheadOfServer => {
-            "the resume point is not one of this server: subscribe again"
-        }
-        ResyncReason::WindowReloaded => "a query with LIMIT cannot be resumed: subscribe again",
-        ResyncReason::Unknown => "subscribe again",
-    }
 }

@@ -15,8 +15,7 @@ use kalam_link_core::{ServerError, Value};
 use kalam_model::{GroupId, Row, RowKey, SeqId, SeqRange, Timestamp};
 use kalam_sql::SelectedColumn;
 use kalam_store::{
-    Direction, Finder, LISTED_ROWS_MAX, Listed, Lookup, Route, Slice, SliceReader, Snapshot,
-    Tombstone, key, meta,
+    Direction, Finder, Listed, Lookup, Route, Slice, SliceReader, Snapshot, Tombstone, key, meta,
 };
 
 use super::feed::Feed;
@@ -95,7 +94,7 @@ impl Pace<'_> {
     }
 
     /// Without its turn if that takes time: a slow bucket holds up nobody else's load.
-    fn wait<T>(&self, reading: impl Future<Output = T>) -> T {
+    pub(crate) fn wait<T>(&self, reading: impl Future<Output = T>) -> T {
         let mut reading = pin!(reading);
         if let Poll::Ready(read) = reading
             .as_mut()
@@ -162,6 +161,7 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
         Slice::clone(&feed.key.slice),
         now,
     )
+    .within(feed.permit().cloned())
 }
 
 /// Asks the keys and indexes of the snapshot: a feed may be older than an index.
@@ -422,7 +422,7 @@ impl Load {
             feed.shape.query.order(&feed.table().def),
         );
         let mut first = match find(&reader, feed, |finder| {
-            finder.first(&order, count, LISTED_ROWS_MAX)
+            finder.first(&order, count, reader.listed_rows_max())
         })? {
             Route::Sorted(first) => first,
             route => {
@@ -468,13 +468,14 @@ impl Load {
             deletes_after,
             ..
         } = self.rest;
-        if feed.predicate.is_none() || deletes_after < snapshot_seq || rows_after >= snapshot_seq {
+        let is_narrowed = feed.predicate.is_some() || feed.viewer.is_some();
+        if !is_narrowed || deletes_after < snapshot_seq || rows_after >= snapshot_seq {
             return Ok(None);
         }
         if let Some(listed) = self.listed.get() {
             return Ok(listed.as_ref());
         }
-        let listed = find(reader, feed, |finder| finder.list(LISTED_ROWS_MAX))?;
+        let listed = find(reader, feed, |finder| finder.list(reader.listed_rows_max()))?;
         Ok(self.listed.get_or_init(|| listed).as_ref())
     }
 

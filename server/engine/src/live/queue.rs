@@ -47,6 +47,10 @@ pub(crate) enum Event {
     TableChanged {
         slot: Slot,
     },
+    /// The user's memberships have changed.
+    RightsChanged {
+        slot: Slot,
+    },
     Killed {
         slot: Slot,
     },

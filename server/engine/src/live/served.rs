@@ -258,6 +258,7 @@ fn definition(number: TableNumber, table: &ServedTable) -> Result<TableDef, Name
             .collect(),
         primary_key: columns().filter(in_key).map(|(id, _)| id).collect(),
         options: TableOptions::default(),
+        policies: None,
         schema_version: 1,
         next_column: ColumnId(u32::try_from(table.columns.len()).unwrap_or(u32::MAX)),
         comment: None,

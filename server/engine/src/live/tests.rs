@@ -60,6 +60,7 @@ impl Bench {
                 access_level: AccessLevel::Public,
                 ..TableOptions::default()
             },
+            policies: None,
             schema_version: 1,
             next_column: ColumnId(3),
             comment: None,

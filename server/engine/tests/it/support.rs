@@ -57,6 +57,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
             access_level: AccessLevel::Private,
             ..TableOptions::default()
         },
+        policies: None,
         schema_version: 1,
         next_column: ColumnId(3),
         comment: None,

@@ -19,6 +19,7 @@ fn table(kind: TableKind, access_level: AccessLevel, write_level: WriteLevel) ->
             write_level,
             ..TableOptions::default()
         },
+        policies: None,
         schema_version: 1,
         next_column: ColumnId(1),
         comment: None,

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::result::Answer;
 
 /// Tries when others alter the same table at the same time.
-const TRIES_MAX: u32 = 8;
+pub(super) const TRIES_MAX: u32 = 8;
 
 pub(crate) async fn run(
     call: &Call<'_>,
@@ -95,10 +95,16 @@ fn may_judge_rows(change: &AlterTable) -> bool {
     }
 }
 
-fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altered, Error> {
+/// The table as it is, to be changed and stored.
+pub(super) fn next_version(call: &Call<'_>, table: &Table) -> TableDef {
     let mut def = TableDef::clone(&table.def);
     def.schema_version += 1;
     def.updated_at = call.now;
+    def
+}
+
+fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altered, Error> {
+    let mut def = next_version(call, table);
     let check = match change {
         AlterTable::AddColumn { column, if_exists } => {
             if def.column_index(&column.name).is_some() {
@@ -285,6 +291,14 @@ fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<
     if def.kind == TableKind::Stream && options.access_level != def.options.access_level {
         let reason =
             "the access level of a STREAM table decides where its rows are and cannot change";
+        return Err(Error::definition(&def.id, reason));
+    }
+    let changes_level = options.access_level != def.options.access_level
+        || new
+            .write_level
+            .is_some_and(|level| level != def.write_level());
+    if def.policies.is_some() && changes_level {
+        let reason = "its policies decide what users may do, not ACCESS_LEVEL or WRITE_LEVEL";
         return Err(Error::definition(&def.id, reason));
     }
     if options.ttl_seconds > def.options.ttl_seconds {

@@ -70,6 +70,8 @@ pub(crate) async fn remove(
         return Err(kalam_engine::Error::NamespaceRequired(namespace).into());
     }
     if cascade {
+        super::policies::remove_all(call, &catalog, |table| table.id.namespace == namespace)
+            .await?;
         let views: Vec<_> = catalog
             .views_in(&namespace)
             .map(|view| view.id.clone())

@@ -251,15 +251,21 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
         .await?;
     let hot_rows = rows.cast_unsigned().saturating_sub(cold.live_rows);
     row.extend(counted);
-    row.extend(
-        [
-            hot_rows,
-            cold.live_rows,
-            cold.segments.len() as u64,
-            cold.bytes,
-        ]
-        .map(system::natural),
-    );
+    let places = [
+        hot_rows,
+        cold.live_rows,
+        cold.segments.len() as u64,
+        cold.bytes,
+    ];
+    // They would count rows that policies hide (I16).
+    let are_hidden = call.caller.needs_permit(&table.def);
+    row.extend(places.map(|number| {
+        if are_hidden {
+            Value::Null
+        } else {
+            system::natural(number)
+        }
+    }));
     let fields = result::fields(&[
         ("namespace_id", DataType::Text),
         ("table_name", DataType::Text),

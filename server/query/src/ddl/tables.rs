@@ -88,6 +88,7 @@ fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<T
         columns,
         primary_key,
         options,
+        policies: None,
         schema_version: 1,
         comment: None,
         created_at: call.now,

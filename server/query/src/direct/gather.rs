@@ -91,6 +91,10 @@ impl<'a, 'q> Gatherer<'a, 'q> {
             indexes: &table.indexes,
             restrictions: &restrictions,
         };
+        // Nothing bounds how many hidden rows lie on other ways, and to give up after some would tell how many there are (I16).
+        if !finder.keeps_to_permit()? {
+            return Err(Stop::ForPlanner);
+        }
         let seqs = Restriction::seqs(&restrictions, &table.def);
         let route = match &order {
             RowOrder::Columns(order) if rows <= self.rows_max => {
@@ -120,6 +124,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
                 self.trace.via = Some(listed.via);
                 self.read_listed(&listed_seqs, enough).await?;
             }
+            Route::Scan if self.readers[0].permit().is_some() => return Err(Stop::ForPlanner),
             Route::Scan => {
                 self.scan(
                     self.scannable(seqs, columns, direction, enough)?,

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use datafusion::execution::memory_pool::MemoryReservation;
 use kalam_engine::Table;
 use kalam_link_core::{SeqId, Value};
-use kalam_model::{Row, RowKey, TableKind};
+use kalam_model::{Purpose, Row, RowKey, TableKind};
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell};
 use kalam_sql::{Effort, RowValues};
 
 use crate::call::Call;
+use crate::dml::permits::{Required, UpdateRights};
 use crate::dml::plan::{Delete, Source, Update};
 use crate::dml::returning::SEQ;
 use crate::dml::work::{Found, SliceId, Work, key_of};
@@ -28,31 +29,19 @@ pub(crate) async fn update(
     work: &mut Work,
     id: SliceId,
 ) -> Result<Draft, Error> {
-    let changes = match changes_by_key(call, table, plan, work, id).await {
+    let UpdateRights { before, after } = UpdateRights::of(call, work, &table.def).await?;
+    let changes = match changes_by_key(call, table, plan, &before, work, id).await {
         Ok(Some(changes)) => changes,
         // A parameter turned out to have a type that only the planner handles.
         Ok(None) | Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => {
-            match Box::pin(changes_by_scan(
-                call,
-                statement,
-                table,
-                plan,
-                work,
-                Extra::Marked,
-            ))
-            .await
-            {
-                Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => {
-                    Box::pin(changes_by_scan(
-                        call,
-                        statement,
-                        table,
-                        plan,
-                        work,
-                        Extra::All,
-                    ))
-                    .await?
-                }
+            let work = &*work;
+            let scan = |extra| {
+                Box::pin(changes_by_scan(
+                    call, statement, table, plan, &before, work, extra,
+                ))
+            };
+            match scan(Extra::Marked).await {
+                Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => scan(Extra::All).await?,
                 other => other?,
             }
         }
@@ -60,6 +49,7 @@ pub(crate) async fn update(
     };
     let mut draft = Draft::new("Updated", &plan.returning);
     for Change { key, base, new } in changes {
+        after.check(table, &new)?;
         let mark = draft.append(&plan.returning, call, &new, None)?;
         let ticket = work.put(id, key, base, Some(new))?;
         draft.count(mark, ticket);
@@ -87,11 +77,12 @@ async fn changes_by_key(
     call: &Call<'_>,
     table: &Table,
     plan: &Update,
+    required: &Required,
     work: &mut Work,
     id: SliceId,
 ) -> Result<Option<Vec<Change>>, Error> {
     let mut budget = work.budget();
-    by_key(call, plan.key.as_ref(), work, id, |key, found| {
+    by_key(call, plan.key.as_ref(), required, work, id, |key, found| {
         let values = RowValues::new(&found.row.0, found.seq_for(plan.uses_seq)?);
         let new = assigned(
             call,
@@ -116,6 +107,7 @@ async fn changes_by_scan(
     statement: &statement::Update,
     table: &Arc<Table>,
     plan: &Update,
+    required: &Required,
     work: &Work,
     extra: Extra,
 ) -> Result<Vec<Change>, Error> {
@@ -134,6 +126,7 @@ async fn changes_by_scan(
         table,
         alias: statement.alias.as_deref(),
         filter: statement.filter.as_ref(),
+        required,
         needed: Needed::Rows,
         extra: planned.collect(),
     };
@@ -172,18 +165,26 @@ pub(crate) async fn delete(
     id: SliceId,
 ) -> Result<Draft, Error> {
     let mut draft = Draft::new("Deleted", &plan.returning);
+    let required = &Required::of(call, work, &table.def, &[Purpose::Read, Purpose::Delete]).await?;
     let mut bytes = 0;
-    let deleted = by_key(call, plan.key.as_ref(), work, id, |key, mut found| {
-        if plan.returning.is_empty() {
-            found.row = Row::default();
-        }
-        bytes += found.row.encoded_bytes() as u64;
-        let bytes_max = call.inner.limits.query_memory_bytes;
-        if bytes > bytes_max {
-            return Err(Error::QueryMemory { bytes_max });
-        }
-        Ok((key, found))
-    })
+    let deleted = by_key(
+        call,
+        plan.key.as_ref(),
+        required,
+        work,
+        id,
+        |key, mut found| {
+            if plan.returning.is_empty() {
+                found.row = Row::default();
+            }
+            bytes += found.row.encoded_bytes() as u64;
+            let bytes_max = call.inner.limits.query_memory_bytes;
+            if bytes > bytes_max {
+                return Err(Error::QueryMemory { bytes_max });
+            }
+            Ok((key, found))
+        },
+    )
     .await?;
     if let Some(deleted) = deleted {
         for (key, found) in deleted {
@@ -198,6 +199,7 @@ pub(crate) async fn delete(
         table,
         alias,
         filter: statement.filter.as_ref(),
+        required,
         needed: if plan.returning.is_empty() {
             Needed::Keys
         } else {
@@ -222,6 +224,7 @@ pub(crate) async fn delete(
 async fn by_key<T>(
     call: &Call<'_>,
     filter: Option<&KeyFilter>,
+    required: &Required,
     work: &mut Work,
     id: SliceId,
     mut each: impl FnMut(RowKey, Found) -> Result<T, Error>,
@@ -237,7 +240,8 @@ async fn by_key<T>(
     let mut keys = keys.into_iter();
     while let Some(key) = keys.next() {
         call.check_time()?;
-        let Some(found) = call.reading(work.find(id, &key, keys.as_slice())).await? else {
+        let found = call.reading(work.find(id, &key, keys.as_slice())).await?;
+        let Some(found) = found.filter(|found| required.admit(&found.row)) else {
             continue;
         };
         match filter.accepts(&found, &context) {
@@ -255,6 +259,8 @@ struct Scan<'a> {
     table: &'a Arc<Table>,
     alias: Option<&'a str>,
     filter: Option<&'a ast::Expr>,
+    /// Other rows are passed over.
+    required: &'a Required,
     needed: Needed,
     /// Values that are computed beside each row.
     extra: Vec<ast::Expr>,
@@ -264,7 +270,7 @@ struct Scan<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needed {
     Rows,
-    /// The other columns are NULL.
+    /// And what policies look at. The other columns are NULL.
     Keys,
 }
 
@@ -282,7 +288,7 @@ impl Scan<'_> {
         call: &Call<'_>,
         work: &Work,
     ) -> Result<(Vec<Scanned>, Option<MemoryReservation>), Error> {
-        if work.has_written(self.table) {
+        if work.has_changed(call.caller, self.table) {
             let id = &self.table.def.id;
             return Err(Error::unsupported(format!(
                 "searching `{id}` by other than its key after writing it in the same transaction"
@@ -307,11 +313,10 @@ impl Scan<'_> {
             for (index, value) in columns.iter().zip(values) {
                 row[*index] = value;
             }
-            rows.push(Scanned {
-                seq,
-                row: Row(row),
-                extra,
-            });
+            let row = Row(row);
+            if self.required.admit(&row) {
+                rows.push(Scanned { seq, row, extra });
+            }
         }
         Ok((rows, memory))
     }
@@ -322,6 +327,7 @@ impl Scan<'_> {
         // Rows of a STREAM table are removed by their number.
         let is_needed = |index: &usize| match self.needed {
             Needed::Rows => true,
+            Needed::Keys if self.required.looks_at(*index) => true,
             Needed::Keys => def.kind != TableKind::Stream && def.is_key(def.columns[*index].id),
         };
         (0..def.columns.len()).filter(is_needed).collect()

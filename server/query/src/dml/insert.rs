@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use kalam_engine::Table;
 use kalam_link_core::{DataType, DecimalError, Value};
-use kalam_model::{ColumnDef, Row};
+use kalam_model::{ColumnDef, Purpose, Row};
 use kalam_sql::RowValues;
 use kalam_sql::ast;
 use kalam_sql::statement::{self, Cell, InsertSource};
 
 use crate::call::Call;
 use crate::dml::arbiters::Obstacles;
+use crate::dml::permits::{Required, UpdateRights};
 use crate::dml::plan::{Conflict, Insert, Source};
 use crate::dml::work::{Budget, Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
@@ -43,6 +44,13 @@ pub(crate) async fn evaluate(
         InsertSource::Values(cells) => from_values(call, table, plan, cells, work.budget()).await?,
         InsertSource::Query(query) => from_query(call, table, plan, query, work.budget()).await?,
     };
+    // Before any key is looked up, so that no constraint tells of a row that the caller may not write (I16).
+    let purposes: &[_] = match plan.conflict {
+        None if plan.returning.is_empty() => &[Purpose::Insert],
+        _ => &[Purpose::Insert, Purpose::Read],
+    };
+    let required = Required::of(call, work, &table.def, purposes).await?;
+    rows.iter().try_for_each(|row| required.check(table, row))?;
     let mut draft = Draft::new("Inserted", &plan.returning);
     match &plan.conflict {
         None => {
@@ -105,6 +113,10 @@ async fn upsert(
     rows: Vec<Row>,
     draft: &mut Draft,
 ) -> Result<(), Error> {
+    let rights = match conflict {
+        Conflict::Nothing => UpdateRights::default(),
+        Conflict::Update { .. } => UpdateRights::of(call, work, &table.def).await?,
+    };
     let mut touched = BTreeSet::new();
     let keys = rows
         .iter()
@@ -132,10 +144,14 @@ async fn upsert(
             Some(_) if touched.contains(key) => {
                 return Err(Error::ConflictTwice { row: index + 1 });
             }
-            Some(found) => (
-                found.seq,
-                merged(call, table, plan, conflict, found, &row, work.budget())?,
-            ),
+            Some(found) => {
+                rights.before.check(table, &found.row)?;
+                let base = found.seq;
+                let new = merged(call, table, plan, conflict, found, &row, work.budget())?;
+                new.iter()
+                    .try_for_each(|new| rights.after.check(table, new))?;
+                (base, new)
+            }
         };
         if let Some(new) = new {
             touched.insert(key.clone());

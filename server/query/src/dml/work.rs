@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use kalam_engine::Table;
+use kalam_engine::{PendingRows, Table};
 use kalam_link_core::SeqId;
 use kalam_model::{
-    IndexDef, IndexValues, Mutation, Row, RowKey, Scope, TableKind, TableWrite, Timestamp,
+    Caller, IndexDef, IndexValues, Mutation, Purpose, Row, RowKey, Scope, TableDef, TableKind,
+    TableNumber, TableWrite, Timestamp,
 };
 use kalam_store::index::Entries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
@@ -243,11 +244,33 @@ impl Work {
         SliceId(self.slices.len() - 1)
     }
 
-    /// Whether rows of the table were written.
-    pub fn has_written(&self, table: &Table) -> bool {
-        self.slices
+    /// Whether a query of the caller may give other rows of the table after this work than before: they were written, or the
+    /// memberships were that its policies read.
+    pub fn has_changed(&self, caller: &Caller, table: &Table) -> bool {
+        let is_written = |number| self.entries_of(number).next().is_some();
+        let mut queries = table.def.member_queries(Purpose::Read);
+        is_written(table.def.number)
+            || (caller.needs_permit(&table.def) && queries.any(|query| is_written(query.table)))
+    }
+
+    /// What was written to the tables that the policies for a purpose read.
+    pub fn pending_members(&self, table: &TableDef, purpose: Purpose) -> PendingRows<'_> {
+        let mut pending = PendingRows::new();
+        for query in table.member_queries(purpose) {
+            for entry in self.entries_of(query.table) {
+                let row = entry.key.as_ref().map(|key| (key, entry.row.as_ref()));
+                pending.entry(query.table).or_default().extend(row);
+            }
+        }
+        pending
+    }
+
+    fn entries_of(&self, table: TableNumber) -> impl Iterator<Item = &Entry> {
+        let slices = self
+            .slices
             .iter()
-            .any(|work| work.table.def.number == table.def.number && !work.entries.is_empty())
+            .filter(move |work| work.table.def.number == table);
+        slices.flat_map(|work| &work.entries)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -332,7 +355,7 @@ impl Work {
         Ok(found.map(|entry| entry.key))
     }
 
-    /// The live row with that key. `upcoming` are those that the statement looks for next.
+    /// The live row with that key, whatever policies say: a write may meet a row that it may not read. `upcoming` are those that the statement looks for next.
     pub async fn find(
         &mut self,
         id: SliceId,

@@ -66,6 +66,7 @@ fn keyed(data_type: DataType) -> TableDef {
         columns: columns.collect(),
         primary_key: vec![ColumnId(1), ColumnId(2)],
         options: TableOptions::default(),
+        policies: None,
         schema_version: 1,
         next_column: ColumnId(3),
         comment: None,

@@ -239,6 +239,9 @@ impl Recovery<'_> {
                 description: None,
                 created_at: def.created_at,
             };
+            if def.policies.is_some() {
+                batch.use_format_4()?;
+            }
             meta::NAMESPACES.put(&mut batch, &namespace.name, &namespace);
             meta::TABLES.put(&mut batch, &def.id, def);
             meta::TABLE_HISTORY.put(&mut batch, &(def.number, def.schema_version), def);

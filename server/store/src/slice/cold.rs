@@ -1,7 +1,8 @@
 //! The part of a scan that reads segments.
 //!
 //! Seqs and bounds rule out segments, then pages. Of the rest, some rows are picked and narrowed step by step, each of which
-//! decodes only what the one before has left: by `_seq` to those that live and are wanted, by the filter, by the limit.
+//! decodes only what the one before has left: by `_seq` to those that live and are wanted, by the permit, by the filter, by the
+//! limit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use kalam_model::{Row, Segment, SeqId, SeqRange};
 use kalam_segment::{Picked, Run, give_way};
 
 use super::SliceReader;
-use super::wanted::{Bounds, Columns, Wanted};
+use super::wanted::{Bounds, Columns, Filter, Wanted};
 use crate::cold;
 use crate::cold::file::{self, SegmentFile, seqs_of};
 use crate::error::Error;
@@ -197,7 +198,10 @@ impl Request {
         if !self.seqs.has_some_of(segment.seqs) || !self.may_pass(&segment)? {
             return Ok(Current::Counted(0));
         }
-        if self.wanted.only_counts() && self.seqs.has_all_of(segment.seqs) {
+        if self.wanted.only_counts()
+            && self.reader.permitted.is_none()
+            && self.seqs.has_all_of(segment.seqs)
+        {
             let live = segment
                 .rows
                 .saturating_sub(cold::dead_rows(snapshot, slice, &segment)?);
@@ -216,11 +220,16 @@ impl Request {
         })))
     }
 
+    /// The filter, if bounds may rule rows out. Not with a permit: bounds are those of hidden rows too, and whether the filter
+    /// fails on a row beside them would tell their values (I16).
+    fn filter_for_bounds(&self) -> Option<&Filter> {
+        let filter = self.wanted.filter.as_ref();
+        filter.filter(|_| self.reader.permitted.is_none())
+    }
+
     fn may_pass(&self, segment: &Segment) -> Result<bool, Error> {
         let Some((filter, may_pass)) = self
-            .wanted
-            .filter
-            .as_ref()
+            .filter_for_bounds()
             .and_then(|filter| Some((filter, filter.may_pass.as_ref()?)))
         else {
             return Ok(true);
@@ -240,7 +249,7 @@ impl Request {
     fn runs(&self, file: &SegmentFile, group: usize) -> Result<VecDeque<Run>, Error> {
         let is_wanted = |run: &Run| self.seqs.has_some_of(run.seqs);
         let pages = &file.reader.groups()[group];
-        if let Some(filter) = &self.wanted.filter
+        if let Some(filter) = self.filter_for_bounds()
             && let Some(may_pass) = &filter.may_pass
         {
             let (runs, columns) = file.bounded_runs(group, &filter.columns)?;
@@ -296,6 +305,12 @@ impl Request {
         let file = &open.file;
         let mut picked = file.reader.pick(open.group, runs);
         self.keep_live(file, &mut picked, span_of(runs)).await?;
+        if let Some(permitted) = &self.reader.permitted
+            && picked.rows() > 0
+        {
+            let arrays = file.read(&picked, permitted.permit.columns()).await?;
+            picked.narrow(permitted.admitted(&arrays, picked.rows())?);
+        }
         if let Some(filter) = &self.wanted.filter
             && picked.rows() > 0
         {

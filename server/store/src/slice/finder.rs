@@ -2,11 +2,14 @@
 //!
 //! It keeps no statistics, which would differ for each user. Paths that may be the best are read side by side, and the one that
 //! ends first has the fewest rows. No row and no file is read for that.
+//!
+//! A permit narrows like a filter: a user's rooms are ranges of the key. Entries of hidden rows count for nothing, so which path
+//! wins says nothing about them (I16).
 
 use std::fmt;
 use std::sync::Arc;
 
-use kalam_model::{GroupId, IndexDef, IndexState, OrderColumn, Restriction, SeqId};
+use kalam_model::{GroupId, IndexDef, IndexState, Narrowed, OrderColumn, Restriction, SeqId};
 
 use super::SliceReader;
 use super::first_rows::FirstRows;
@@ -58,7 +61,10 @@ type Seqs<'a> = Box<dyn Iterator<Item = Result<SeqId, Error>> + 'a>;
 impl<'a> Finder<'a> {
     /// `None` if no path narrows the rows to `rows_max`.
     pub fn list(self, rows_max: usize) -> Result<Option<Listed>, Error> {
-        self.race(&self.paths(Path::narrows)?, rows_max)
+        match self.reader.permit() {
+            Some(permit) => self.list_parts(&permit.narrow(self.restrictions), rows_max),
+            None => self.race(&self.paths(Path::narrows)?, rows_max),
+        }
     }
 
     /// For a reader that wants the first `rows` rows of an order, and would sort `rows_max` at most.
@@ -68,10 +74,82 @@ impl<'a> Finder<'a> {
         rows: usize,
         rows_max: usize,
     ) -> Result<Route, Error> {
+        let Some(permit) = self.reader.permit() else {
+            return self.first_along(|_| true, order, rows, rows_max);
+        };
+        match &permit.narrow(self.restrictions)[..] {
+            [part] => {
+                let may_walk = |path: &Path<'_>| keeps_to(path, part);
+                self.of(part).first_along(may_walk, order, rows, rows_max)
+            }
+            parts => Ok(self
+                .list_parts(parts, rows_max)?
+                .map_or(Route::Scan, Route::Listed)),
+        }
+    }
+
+    /// Whether no path that may be taken leads through rows far from those of the permit: a search then takes no longer for all
+    /// that is hidden. True without a permit.
+    pub fn keeps_to_permit(self) -> Result<bool, Error> {
+        let parts = self
+            .reader
+            .permit()
+            .map(|permit| permit.narrow(self.restrictions));
+        for part in parts.iter().flatten() {
+            let paths = self.of(part).paths(Path::narrows)?;
+            let (near, far): (Vec<_>, Vec<_>) = paths.iter().partition(|path| keeps_to(path, part));
+            let loses = |far: &&Path<'_>| {
+                near.iter()
+                    .any(|near| near.is_as_narrow_as(far) && !far.is_as_narrow_as(near))
+            };
+            if near.is_empty() || !far.iter().all(loses) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn of<'b>(self, part: &'b Narrowed) -> Finder<'b>
+    where
+        'a: 'b,
+    {
+        Finder {
+            reader: self.reader,
+            indexes: self.indexes,
+            restrictions: &part.restrictions,
+        }
+    }
+
+    fn list_parts(self, parts: &[Narrowed], rows_max: usize) -> Result<Option<Listed>, Error> {
+        let (mut via, mut seqs) = (Via::Keys(0), Vec::new());
+        for finder in parts.iter().map(|part| self.of(part)) {
+            let paths = finder.paths(Path::narrows)?;
+            let Some(listed) = finder.race(&paths, rows_max.saturating_sub(seqs.len()))? else {
+                return Ok(None);
+            };
+            via = listed.via;
+            seqs.extend_from_slice(&listed.seqs);
+        }
+        seqs.sort_unstable();
+        seqs.dedup();
+        let seqs = seqs.into();
+        Ok(Some(Listed { via, seqs }))
+    }
+
+    /// `may_walk` says which paths may be followed for their order.
+    fn first_along(
+        self,
+        may_walk: impl Fn(&Path<'_>) -> bool,
+        order: &[OrderColumn],
+        rows: usize,
+        rows_max: usize,
+    ) -> Result<Route, Error> {
         let mut paths = self.paths(|path| path.narrows() || path.sorted(order).is_some())?;
+        paths.retain(|path| path.narrows() || may_walk(path));
         let sorted = paths
             .iter()
             .enumerate()
+            .filter(|(_, path)| may_walk(path))
             .filter_map(|(at, path)| Some((at, path.sorted(order)?)));
         let best = sorted.rev().max_by_key(|(at, sorted)| {
             (
@@ -181,7 +259,7 @@ impl<'a> Finder<'a> {
         let SliceReader {
             snapshot, slice, ..
         } = self.reader;
-        match path.index {
+        let scan = match path.index {
             Some(index) => KeyScan::new(
                 snapshot,
                 &slice.entries_prefix(index.number),
@@ -189,8 +267,18 @@ impl<'a> Finder<'a> {
                 direction,
             ),
             None => KeyScan::new(snapshot, slice.prefix(), range, direction),
-        }
+        };
+        scan.within(self.reader.permitted.clone())
     }
+}
+
+/// Whether the path names whole keys, or a rule of the permit narrows it.
+fn keeps_to(path: &Path<'_>, part: &Narrowed) -> bool {
+    path.names_keys()
+        || part
+            .columns
+            .iter()
+            .any(|column| path.is_narrowed_by(*column))
 }
 
 fn via(path: &Path<'_>) -> Via {

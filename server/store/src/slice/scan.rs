@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use kalam_model::{Row, SeqId, SeqRange};
+use kalam_segment::give_way;
 
 use super::cold::{ColdRows, Seqs};
 use super::decode::Decoder;
+use super::gathered::Gathered;
 use super::hot::HotRows;
 use super::wanted::{Columns, Wanted};
 use super::{Listed, SliceReader};
 use crate::cold;
 use crate::error::Error;
 use crate::hot::Direction;
-use crate::layout::Layouts;
 
 /// Hot rows that are listed are read one by one, unless they are more than this and lie so close together that a scan is faster.
 const SINGLE_READS_MAX: usize = 256;
@@ -23,6 +24,9 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// Cold rows that [`Rows`] decodes at once: a page.
 const ROWS_AT_ONCE: usize = 1_024;
+
+/// Hot rows that a permit hides, after which a scan lets others go first: some milliseconds.
+const HIDDEN_AT_ONCE: usize = 32_768;
 
 enum Part {
     Cold(Box<ColdRows>),
@@ -35,6 +39,8 @@ pub struct Batches {
     wanted: Arc<Wanted>,
     /// The one that is read is the last.
     parts: Vec<Part>,
+    /// Only with a permit.
+    gathered: Gathered,
 }
 
 impl Batches {
@@ -83,6 +89,7 @@ impl Batches {
             reader: reader.clone(),
             wanted,
             parts,
+            gathered: Gathered::default(),
         })
     }
 
@@ -93,12 +100,31 @@ impl Batches {
         batch_rows: usize,
         limit: usize,
     ) -> Result<Option<Columns>, Error> {
+        if self.reader.permitted.is_none() {
+            return self.next_piece(batch_rows, limit).await;
+        }
+        let rows_max = batch_rows.min(limit);
+        while self.gathered.rows() < rows_max
+            && self.gathered.bytes() < BATCH_BYTES
+            && let Some(piece) = self
+                .next_piece(batch_rows, limit - self.gathered.rows())
+                .await?
+        {
+            self.gathered.push(piece);
+            give_way().await;
+        }
+        Ok(self.gathered.take(rows_max))
+    }
+
+    async fn next_piece(
+        &mut self,
+        batch_rows: usize,
+        limit: usize,
+    ) -> Result<Option<Columns>, Error> {
         while let Some(part) = self.parts.last_mut() {
             let columns = match part {
                 Part::Cold(rows) => Box::pin(rows.next(batch_rows, limit)).await?,
-                Part::Hot(rows) => {
-                    hot_batch(rows, &self.reader.layouts, &self.wanted, batch_rows, limit)?
-                }
+                Part::Hot(rows) => hot_batch(rows, &self.reader, &self.wanted, batch_rows, limit)?,
             };
             if columns.is_some() {
                 return Ok(columns);
@@ -126,7 +152,7 @@ fn lie_close(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
 
 fn hot_batch(
     rows: &mut HotRows,
-    layouts: &Arc<Layouts>,
+    reader: &SliceReader,
     wanted: &Wanted,
     batch_rows: usize,
     limit: usize,
@@ -136,19 +162,26 @@ fn hot_batch(
     } else {
         batch_rows
     };
-    let Some((seq, row)) = rows.next()? else {
-        return Ok(None);
-    };
-    let (mut decoder, mut bytes) = (Decoder::new(layouts, wanted, rows_max), row.len());
-    decoder.push(seq, row)?;
-    while decoder.rows() < rows_max
-        && bytes < BATCH_BYTES
+    let (mut decoder, mut bytes, mut hidden) = (None, 0, 0);
+    while hidden < HIDDEN_AT_ONCE
         && let Some((seq, row)) = rows.next()?
     {
+        if !reader.admits_stored(row)? {
+            hidden += 1;
+            continue;
+        }
+        let decoder =
+            decoder.get_or_insert_with(|| Decoder::new(&reader.layouts, wanted, rows_max));
         bytes += row.len();
         decoder.push(seq, row)?;
+        if decoder.rows() >= rows_max || bytes >= BATCH_BYTES {
+            break;
+        }
     }
-    decoder.finish(limit).map(Some)
+    match decoder {
+        Some(decoder) => decoder.finish(limit).map(Some),
+        None => Ok((hidden == HIDDEN_AT_ONCE).then(Columns::default)),
+    }
 }
 
 /// Rows one by one.
@@ -170,12 +203,19 @@ impl Rows {
             reader,
             wanted,
             parts,
+            ..
         } = &mut self.batches;
+        let mut hidden = 0;
         while self.decoded.len() == 0
             && let Some(part) = parts.last_mut()
         {
+            if hidden == HIDDEN_AT_ONCE {
+                hidden = 0;
+                give_way().await;
+            }
             match part {
                 Part::Hot(rows) => match rows.next()? {
+                    Some((_, bytes)) if !reader.admits_stored(bytes)? => hidden += 1,
                     Some((seq, bytes)) => {
                         return Ok(Some((seq, reader.decode(bytes)?)));
                     }

@@ -26,6 +26,7 @@ fn stream_table(ttl_seconds: u32) -> TableDef {
             ttl_seconds: Some(ttl_seconds),
             ..TableOptions::default()
         },
+        policies: None,
         schema_version: 1,
         next_column: ColumnId(1),
         comment: None,

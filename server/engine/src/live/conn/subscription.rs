@@ -21,9 +21,10 @@ use super::{ABOUT_SUBSCRIBE, Conn, Output};
 use crate::live::encode::{ShiftEncoder, change_frame};
 use crate::live::feed::{Feed, Routed, Status};
 use crate::live::hub::Membership;
-use crate::live::job::{Loaded, Next, Outcome, Request, Resync, Work, resync_message};
+use crate::live::job::{Loaded, Next, Outcome, Request, Resync, Work};
 use crate::live::load::{Load, Rest};
 use crate::live::queue::{Bounds, Slot};
+use crate::live::resume::resync_message;
 use crate::live::window::{Shift, Window};
 
 /// One subscription.
@@ -306,7 +307,7 @@ impl Conn {
         self.begin(Request { options, ..request }, Some(resync), now);
     }
 
-    /// The table changed before anything was sent.
+    /// The table or the rights to it changed before anything was sent.
     fn begin_again(&mut self, slot: Slot, resync: Option<Resync>, now: Timestamp) {
         let Some((request, membership)) = self.taken(slot) else {
             return;
@@ -356,9 +357,9 @@ impl Conn {
             }
             Outcome::Went { frames, next } => (frames, next),
         };
-        // Nothing was sent yet, and nobody tells the feed of an old table what follows.
+        // Nothing was sent yet, and nobody tells the feed of an old table or permit what follows.
         if let (State::Beginning { resync, .. }, Some(membership)) = (&sub.state, &sub.membership)
-            && !membership.feed.is_current(&self.live.catalog())
+            && (!membership.feed.is_current(&self.live.catalog()) || membership.feed.is_outdated())
         {
             let resync = *resync;
             return self.begin_again(slot, resync, now);
@@ -594,6 +595,15 @@ impl Conn {
         // The catalog was public before the feed ended.
         if membership.is_some_and(|membership| !membership.feed.is_current(&self.live.catalog())) {
             self.schema_changed(slot, now);
+        }
+    }
+
+    /// A feed ended with a change of its user's memberships. A load of it ends too: its snapshot has the rows of before.
+    pub(super) fn rights_changed(&mut self, slot: Slot, now: Timestamp) {
+        let sub = self.subscriptions.get(slot);
+        let membership = sub.and_then(|sub| sub.membership.as_ref());
+        if membership.is_some_and(|membership| membership.feed.is_outdated()) {
+            self.anew(slot, ResyncReason::RightsChanged, now);
         }
     }
 

@@ -1,0 +1,124 @@
+//! Notes whose memberships a write changes, in the same commit. Kept permits and resumes are checked against these notes, and
+//! subscribers are told (I16).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kalam_model::{
+    Change, ChangeKind, MemberQuery, Policy, Row, SeqId, TableNumber, UserId, Value,
+};
+use kalam_store::meta::MEMBER_CHANGES;
+use kalam_store::{Batch, Layouts, Reader};
+
+use super::Applier;
+
+/// The subqueries of all policies, each once, by the table that they read.
+pub(super) type MemberQueries = BTreeMap<TableNumber, Vec<Arc<MemberQuery>>>;
+
+/// No user has this name.
+const EVERYBODY: &str = "";
+
+/// A row of a table that policies read has changed.
+#[derive(Clone, Debug)]
+pub(crate) struct MemberChange {
+    pub(crate) table: TableNumber,
+    pub(crate) seq: SeqId,
+    /// `None` if it may be anybody.
+    pub(crate) member: Option<Member>,
+}
+
+/// A value that a query may have gained or lost for a user.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) user: UserId,
+    pub(crate) query: Arc<MemberQuery>,
+    pub(crate) value: Value,
+}
+
+/// The newest change of what policies read in the table for this user.
+pub(crate) fn changed_at(
+    reader: &impl Reader,
+    table: TableNumber,
+    user: &UserId,
+) -> Result<SeqId, kalam_store::Error> {
+    let of = |name: &str| MEMBER_CHANGES.get(reader, &(table, name.to_owned()));
+    Ok(of(EVERYBODY)?.max(of(user.as_str())?).unwrap_or_default())
+}
+
+impl MemberChange {
+    pub(crate) const fn of_anybody(table: TableNumber, seq: SeqId) -> Self {
+        Self {
+            table,
+            seq,
+            member: None,
+        }
+    }
+
+    /// Memory that it occupies. For limits.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let heap_bytes = |member: &Member| member.user.as_str().len() + member.value.heap_bytes();
+        size_of::<Self>() + self.member.as_ref().map_or(0, heap_bytes)
+    }
+
+    /// What a change means to one query. An update of other columns, such as the last message read, means nothing.
+    pub(super) fn all_of(change: &Change, query: &Arc<MemberQuery>) -> Vec<Self> {
+        let table = &change.table;
+        let cell = |row: &'_ Row, id| Some(row.0[table.position_of(id)?].clone());
+        let rows = match &change.kind {
+            ChangeKind::Insert { new: row } | ChangeKind::Delete { old: row, .. } => vec![row],
+            ChangeKind::Update { old, new, .. } => {
+                let is_same = query.columns().all(|id| cell(old, id) == cell(new, id));
+                if is_same { Vec::new() } else { vec![old, new] }
+            }
+        };
+        let of_row = |row: &Row| {
+            let Value::Text(name) = cell(row, query.user_column)? else {
+                return None;
+            };
+            let member = Member {
+                user: UserId::new(name)?,
+                query: Arc::clone(query),
+                value: cell(row, query.selected)?,
+            };
+            Some(Self {
+                table: table.number,
+                seq: change.seq,
+                member: Some(member),
+            })
+        };
+        rows.into_iter().filter_map(of_row).collect()
+    }
+
+    pub(super) fn store(&self, batch: &mut Batch) {
+        let member = self.member.as_ref();
+        let name = member.map_or(EVERYBODY, |member| member.user.as_str());
+        MEMBER_CHANGES.put(batch, &(self.table, name.to_owned()), &self.seq);
+    }
+}
+
+pub(super) fn member_queries(schemas: &BTreeMap<TableNumber, Arc<Layouts>>) -> MemberQueries {
+    let mut found = MemberQueries::new();
+    let policies = schemas
+        .values()
+        .flat_map(|schema| schema.current().each_policy());
+    for query in policies.flat_map(Policy::member_queries) {
+        let known = found.entry(query.table).or_default();
+        if !known.iter().any(|other| **other == *query) {
+            known.push(Arc::new(query.clone()));
+        }
+    }
+    found
+}
+
+impl Applier {
+    /// After policies came or went. Changes are noted only for the queries that there are, so no older note says anything of a
+    /// table whose queries are others.
+    pub(super) fn follow_policies(&mut self, batch: &mut Batch) {
+        let before = std::mem::replace(&mut self.member_queries, member_queries(&self.schemas));
+        for table in self.schemas.keys() {
+            if before.get(table) != self.member_queries.get(table) {
+                MemberChange::of_anybody(*table, self.last_seq).store(batch);
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Refuses the changes of the catalog that would take from a policy what it needs: a column, a table, or the index by which it
+//! finds a user's rows.
+
+use kalam_model::{ColumnId, Condition, IndexNumber, MemberQuery, Policy, Rejection, TableDef};
+
+use crate::catalog::{Catalog, Table};
+
+/// `new` is the next version of `stored`. Conditions are kept as text too, so their columns keep name and type.
+pub(super) fn check_alter(
+    catalog: &Catalog,
+    stored: &TableDef,
+    new: &TableDef,
+) -> Result<(), Rejection> {
+    let form = |table: &TableDef, id| {
+        let column = &table.columns[table.position_of(id)?];
+        Some((column.name.clone(), column.data_type))
+    };
+    let changes = |id: ColumnId| form(stored, id) != form(new, id);
+    for policy in new.each_policy() {
+        if policy
+            .conditions()
+            .flat_map(Condition::columns)
+            .any(changes)
+        {
+            return Err(needed_by(new, policy));
+        }
+        let is_new = !stored.each_policy().any(|old| old == policy);
+        if is_new && !policy.member_queries().all(|query| can_run(catalog, query)) {
+            return Err(Rejection::Stale);
+        }
+    }
+    refuse_if(catalog, |_, query| {
+        query.reads(stored) && query.columns().any(changes)
+    })
+}
+
+/// Its own policies go with the table.
+pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<(), Rejection> {
+    refuse_if(catalog, |owner, query| {
+        owner.number != table.number && query.reads(table)
+    })
+}
+
+pub(super) fn check_drop_index(
+    catalog: &Catalog,
+    table: &Table,
+    index: IndexNumber,
+) -> Result<(), Rejection> {
+    let mut without = table.clone();
+    without.indexes.retain(|other| other.number != index);
+    refuse_if(catalog, |_, query| {
+        let column = query.user_column;
+        query.reads(&table.def) && table.finds_by(column) && !without.finds_by(column)
+    })
+}
+
+fn can_run(catalog: &Catalog, query: &MemberQuery) -> bool {
+    catalog.table_by_number(query.table).is_some_and(|table| {
+        table.finds_by(query.user_column)
+            && query
+                .columns()
+                .all(|id| table.def.position_of(id).is_some())
+    })
+}
+
+/// Asks `breaks` of each subquery, with the table whose policy has it.
+fn refuse_if(
+    catalog: &Catalog,
+    breaks: impl Fn(&TableDef, &MemberQuery) -> bool,
+) -> Result<(), Rejection> {
+    for Table { def, .. } in catalog.tables().map(AsRef::as_ref) {
+        for policy in def.each_policy() {
+            if policy.member_queries().any(|query| breaks(def, query)) {
+                return Err(needed_by(def, policy));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn needed_by(table: &TableDef, policy: &Policy) -> Rejection {
+    Rejection::NeededByPolicy {
+        policy: policy.name.clone(),
+        table: table.id.clone(),
+    }
+}

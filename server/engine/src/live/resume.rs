@@ -1,0 +1,75 @@
+//! Whether a subscription can go on from a seq, or has to begin anew (I6).
+
+use kalam_link_core::message::ResyncReason;
+use kalam_model::{GroupId, Purpose, SeqId, TableDef};
+use kalam_store::meta;
+
+use super::feed::Feed;
+use super::load::{LoadError, View};
+use crate::error::Error;
+use crate::gaps;
+use crate::permits::Rights;
+
+/// Why nobody can say what has changed since `from`, if so (I6).
+pub(crate) fn cannot_resume(
+    feed: &Feed,
+    view: &View,
+    from: SeqId,
+) -> Result<Option<ResyncReason>, LoadError> {
+    if feed.is_window() {
+        return Ok(Some(ResyncReason::WindowReloaded));
+    }
+    let View::Stored(snapshot) = view else {
+        return Ok(Some(ResyncReason::BelowResumeFloor));
+    };
+    let group = meta::RESUME_FLOOR
+        .get(snapshot, &GroupId::LOCAL)?
+        .unwrap_or_default();
+    let table = meta::TABLE_FLOORS
+        .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
+        .unwrap_or_default();
+    Ok(
+        if from > view.seq()? || gaps::is_left_out(snapshot, from)? {
+            Some(ResyncReason::AheadOfServer)
+        } else if from < table.schema {
+            Some(ResyncReason::SchemaChanged)
+        } else if from < group || from < table.tombstones {
+            Some(ResyncReason::BelowResumeFloor)
+        } else {
+            None
+        },
+    )
+}
+
+/// Whether a client that comes back may have had other rights at `from`: by its memberships, or by its role (I16).
+pub(crate) fn had_other_rights(
+    rights: Rights<'_>,
+    table: &TableDef,
+    from: SeqId,
+) -> Result<bool, Error> {
+    if table.policies.is_none() {
+        return Ok(false);
+    }
+    let account = meta::USERS.get(rights.snapshot, &rights.caller.user)?;
+    let has_changed = account.is_some_and(|account| {
+        account.version > 1 && account.updated_at.unix_ms() >= from.unix_ms()
+    });
+    Ok(has_changed
+        || (rights.caller.needs_permit(table) && rights.changed_at(table, Purpose::Read)? > from))
+}
+
+/// What a client that does not know `resync` is told.
+pub(crate) const fn resync_message(reason: ResyncReason) -> &'static str {
+    match reason {
+        ResyncReason::SchemaChanged => "the table was altered: subscribe again",
+        ResyncReason::BelowResumeFloor => {
+            "the resume point is older than what is kept of deleted rows: subscribe again"
+        }
+        ResyncReason::AheadOfServer => {
+            "the resume point is not one of this server: subscribe again"
+        }
+        ResyncReason::WindowReloaded => "a query with LIMIT cannot be resumed: subscribe again",
+        ResyncReason::RightsChanged => "the rights to the table have changed: subscribe again",
+        ResyncReason::Unknown => "subscribe again",
+    }
+}

@@ -1,0 +1,137 @@
+//! Runs the subquery of a policy for one user. The policies of the table that it reads do not count here.
+
+use std::collections::{BTreeMap, HashMap};
+
+use kalam_model::{
+    Allowed, DataType, MemberQuery, Restriction, Row, RowFilter, RowKey, Scope, SeqId, SeqRange,
+    TableDef, TableNumber, Timestamp, UserId, Value, ValueSet,
+};
+use kalam_segment::give_way;
+use kalam_sql::Predicate;
+use kalam_store::{Direction, Finder, LISTED_ROWS_MAX, Slice, SliceReader};
+
+use super::Rights;
+use crate::catalog::Table;
+use crate::error::Error;
+
+/// Rows after which others go first.
+const ROWS_PER_TURN: usize = 1_024;
+
+/// What a transaction has written so far to tables that policies read: each key with its row, or without if it was deleted.
+pub type PendingRows<'a> = BTreeMap<TableNumber, HashMap<&'a RowKey, Option<&'a Row>>>;
+
+/// The values that the query selects, in the type of the column that is compared with them. There are none if its table is gone.
+pub(super) async fn read(
+    rights: Rights<'_>,
+    query: &MemberQuery,
+    data_type: DataType,
+    pending: &PendingRows<'_>,
+) -> Result<ValueSet, Error> {
+    let table = rights.catalog.table_by_number(query.table);
+    let table = table.filter(|table| query.reads(&table.def));
+    let bound = |table| Bound::new(table, query, &rights.caller.user);
+    let Some(bound) = table.map(AsRef::as_ref).and_then(bound) else {
+        return Ok(ValueSet::default());
+    };
+    let (pending, mut values) = (pending.get(&query.table), Vec::new());
+    let is_replaced = |row: &Row| {
+        pending.is_some_and(|pending| {
+            let key = bound.table.layouts.key_of(row);
+            key.is_some_and(|key| pending.contains_key(&key))
+        })
+    };
+    let (mut rows, mut count) = (bound.stored_rows(rights, query)?, 0_usize);
+    while let Some((_, row)) = rows.next().await? {
+        values.extend(bound.selected(&row).filter(|_| !is_replaced(&row)));
+        count += 1;
+        if count.is_multiple_of(ROWS_PER_TURN) {
+            give_way().await;
+        }
+    }
+    for row in pending.iter().flat_map(|rows| rows.values()).flatten() {
+        values.extend(bound.selected(row));
+    }
+    let values = values.into_iter().map(|value| as_type(value, data_type));
+    Ok(ValueSet::new(values.collect()))
+}
+
+/// `None` if the filter fails for this user whatever the row.
+pub(super) fn bind(filter: &RowFilter, table: &TableDef, user: &UserId) -> Option<Predicate> {
+    let expr = kalam_sql::parse_expr(&filter.sql).ok()?;
+    Predicate::bind(&expr, table, None, &[], user).ok()
+}
+
+/// An integer in another width, or NULL if it has no room there. Other values have the type already.
+pub(crate) fn as_type(value: Value, data_type: DataType) -> Value {
+    let number = match value {
+        Value::SmallInt(number) => i64::from(number),
+        Value::Int(number) => i64::from(number),
+        Value::BigInt(number) => number,
+        other => return other,
+    };
+    match data_type {
+        DataType::SmallInt => number.try_into().map_or(Value::Null, Value::SmallInt),
+        DataType::Int => number.try_into().map_or(Value::Null, Value::Int),
+        _ => Value::BigInt(number),
+    }
+}
+
+/// A query for one user and one version of its table.
+struct Bound<'a> {
+    table: &'a Table,
+    selected: usize,
+    user_column: usize,
+    user: Value,
+    predicate: Option<Predicate>,
+}
+
+impl<'a> Bound<'a> {
+    fn new(table: &'a Table, query: &MemberQuery, user: &UserId) -> Option<Self> {
+        let predicate = match &query.filter {
+            Some(filter) => Some(bind(filter, &table.def, user)?),
+            None => None,
+        };
+        Some(Self {
+            table,
+            selected: table.def.position_of(query.selected)?,
+            user_column: table.def.position_of(query.user_column)?,
+            user: Value::Text(user.as_str().to_owned()),
+            predicate,
+        })
+    }
+
+    /// Those of the user by key or index. All of them only after `--recover`, which loses indexes.
+    fn stored_rows(
+        &self,
+        rights: Rights<'_>,
+        query: &MemberQuery,
+    ) -> Result<kalam_store::Rows, Error> {
+        let def = &self.table.def;
+        let mut columns = Vec::from_iter(query.columns().filter_map(|id| def.position_of(id)));
+        columns.extend(def.key_indexes());
+        columns.sort_unstable();
+        columns.dedup();
+        let (slice, layouts) = (Slice::new(def.number, &Scope::Shared), &self.table.layouts);
+        let reader = SliceReader::new(rights.snapshot, layouts, slice, Timestamp::default())
+            .of_columns(columns.into());
+        let finder = Finder {
+            reader: &reader,
+            indexes: &self.table.indexes,
+            restrictions: &[Restriction {
+                column: self.user_column,
+                allowed: Allowed::only(self.user.clone()),
+            }],
+        };
+        let listed = finder.list(LISTED_ROWS_MAX)?;
+        if listed.is_none() && finder.serving(self.user_column)?.is_some() {
+            return Err(Error::TooManyMemberships);
+        }
+        Ok(reader.rows_among(listed.as_ref(), SeqRange::ALL, Direction::Forward)?)
+    }
+
+    fn selected(&self, row: &Row) -> Option<Value> {
+        let passes = |predicate: &Predicate| predicate.matches(&row.0, SeqId::ZERO) == Ok(true);
+        (row.0[self.user_column] == self.user && self.predicate.as_ref().is_none_or(passes))
+            .then(|| row.0[self.selected].clone())
+    }
+}

@@ -1,0 +1,48 @@
+//! `system.policies`, whose rows SHOW POLICIES has too.
+
+use kalam_engine::Catalog;
+use kalam_link_core::{DataType, Value};
+use kalam_model::{Condition, Policy, TableDef};
+
+use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
+
+pub(crate) const COLUMNS: &[(&str, DataType)] = &[
+    ("namespace_id", DataType::Text),
+    ("table_name", DataType::Text),
+    ("policy_name", DataType::Text),
+    ("command", DataType::Text),
+    ("using_condition", DataType::Text),
+    ("check_condition", DataType::Text),
+    ("created_at", DataType::DateTime),
+];
+
+pub(super) const TABLE: ServerTable = ServerTable {
+    namespace: SYSTEM,
+    name: "policies",
+    columns: COLUMNS,
+    rows: Rows::All(|world| Ok(all_rows(&world.catalog))),
+};
+
+pub(crate) fn all_rows(catalog: &Catalog) -> Vec<Vec<Value>> {
+    catalog
+        .tables()
+        .flat_map(|table| rows_of(&table.def))
+        .collect()
+}
+
+pub(crate) fn rows_of(table: &TableDef) -> Vec<Vec<Value>> {
+    let shown =
+        |condition: &Option<Condition>| optional_text(condition.as_ref().map(|one| &one.sql));
+    let row = |policy: &Policy| {
+        vec![
+            text(table.id.namespace.as_str()),
+            text(&*table.id.name),
+            text(&policy.name),
+            text(policy.command.as_str()),
+            shown(&policy.using),
+            shown(&policy.check),
+            time(policy.created_at),
+        ]
+    };
+    table.each_policy().map(row).collect()
+}

@@ -1,0 +1,140 @@
+//! CREATE POLICY, DROP POLICY and SHOW POLICIES.
+
+mod condition;
+
+use kalam_model::PolicyCommand;
+use sqlparser::ast;
+use sqlparser::tokenizer::{Span, Token};
+
+pub use condition::{Conditions, condition_of};
+
+use crate::error::Error;
+use crate::input::{Input, fold};
+use crate::query::check_expr;
+use crate::statement::{IfExists, TableRef};
+
+/// Of a name in double quotes, which may be a sentence.
+const NAME_BYTES_MAX: usize = 128;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum PolicyStatement {
+    Create(Box<CreatePolicy>),
+    Drop {
+        name: String,
+        table: TableRef,
+        if_exists: IfExists,
+    },
+    Show {
+        table: Option<TableRef>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct CreatePolicy {
+    pub name: String,
+    pub if_exists: IfExists,
+    pub table: TableRef,
+    pub command: PolicyCommand,
+    pub using: Option<ast::Expr>,
+    pub check: Option<ast::Expr>,
+}
+
+/// `None`, and nothing is read, if the statement is of another kind.
+pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<PolicyStatement>, Error> {
+    Ok(Some(if input.eat("CREATE POLICY") {
+        PolicyStatement::Create(Box::new(create(input)?))
+    } else if input.eat("DROP POLICY") {
+        let (if_exists, name) = (input.if_exists(), name(input)?);
+        PolicyStatement::Drop {
+            name,
+            table: table(input)?,
+            if_exists,
+        }
+    } else if input.eat("SHOW POLICIES") {
+        PolicyStatement::Show {
+            table: input.shown_table()?,
+        }
+    } else {
+        return Ok(None);
+    }))
+}
+
+fn create(input: &mut Input<'_>) -> Result<CreatePolicy, Error> {
+    let (if_exists, name, table) = (input.if_not_exists(), name(input)?, table(input)?);
+    input.eat("AS PERMISSIVE");
+    if input.is("AS RESTRICTIVE") {
+        return Err(Error::UnsupportedClause {
+            clause: "AS RESTRICTIVE".to_owned(),
+            hint: Some("join its condition to each policy by AND"),
+        });
+    }
+    let command = command(input)?;
+    if input.is("TO") {
+        return Err(Error::UnsupportedClause {
+            clause: "TO in CREATE POLICY".to_owned(),
+            hint: Some("leave it out: policies are for the role user, and all other roles pass"),
+        });
+    }
+    let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
+    input.expect_end()?;
+    let mistake = match (command, &using, &check) {
+        (PolicyCommand::Insert, Some(_), _) | (PolicyCommand::Insert, _, None) => {
+            Some("a policy FOR INSERT has WITH CHECK (…) and no USING")
+        }
+        (PolicyCommand::Insert, ..) => None,
+        (_, None, _) => Some("the policy needs USING (…), which says for which rows it is"),
+        (PolicyCommand::Select | PolicyCommand::Delete, _, Some(_)) => {
+            Some("a policy FOR SELECT or DELETE has no WITH CHECK: it writes no row")
+        }
+        _ => None,
+    };
+    mistake.map_or(Ok(()), |mistake| Err(Error::invalid(mistake)))?;
+    Ok(CreatePolicy {
+        name,
+        if_exists,
+        table,
+        command,
+        using,
+        check,
+    })
+}
+
+fn name(input: &mut Input<'_>) -> Result<String, Error> {
+    let name = match input.token() {
+        Token::Word(word) if !input.is("ON") => fold(&word.to_ident(Span::empty())),
+        _ => return Err(input.expected("the name of a policy")),
+    };
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        return Err(Error::invalid(format!(
+            "the name of a policy has 1 to {NAME_BYTES_MAX} bytes without control characters"
+        )));
+    }
+    input.parser.advance_token();
+    Ok(name)
+}
+
+fn table(input: &mut Input<'_>) -> Result<TableRef, Error> {
+    input.expect("ON")?;
+    input.table("the name of a table")
+}
+
+fn command(input: &mut Input<'_>) -> Result<PolicyCommand, Error> {
+    if !input.eat("FOR") {
+        return Ok(PolicyCommand::All);
+    }
+    let command = input.word(0).and_then(|word| word.parse().ok());
+    let command = command.ok_or_else(|| input.expected("ALL, SELECT, INSERT, UPDATE or DELETE"))?;
+    input.parser.advance_token();
+    Ok(command)
+}
+
+fn clause(input: &mut Input<'_>, words: &str) -> Result<Option<ast::Expr>, Error> {
+    if !input.eat(words) {
+        return Ok(None);
+    }
+    input.expect_token(&Token::LParen)?;
+    let mut condition = input.expr()?;
+    input.expect_token(&Token::RParen)?;
+    check_expr(&mut condition)?;
+    Ok(Some(condition))
+}

@@ -1,0 +1,273 @@
+//! Takes the condition of a policy apart into a filter over the row and memberships, and refuses everything else.
+
+use std::ops::ControlFlow;
+
+use kalam_link_core::{DataType, UserId};
+use kalam_model::{
+    ColumnDef, ColumnId, Condition, MemberQuery, Membership, RowFilter, TableDef, TableKind,
+};
+use sqlparser::ast::{self, BinaryOperator, Expr, SelectItem, SetExpr};
+
+use crate::dialect::balanced;
+use crate::error::Error;
+use crate::expr::compile::SEQ;
+use crate::expr::{ColumnScope, Node, compile};
+use crate::functions::Function;
+use crate::input::fold;
+use crate::parse::{canonical, parse_expr};
+use crate::plain::Shape;
+use crate::predicate::Predicate;
+use crate::statement::TableRef;
+
+/// Of one condition. Each is a search when the user's rights are not in memory.
+const MEMBERSHIPS_MAX: usize = 16;
+
+/// A condition is kept with every version of its table.
+const CONDITION_BYTES_MAX: usize = 8 << 10;
+
+const FORM: &str = "join by AND a filter over the row, constants and CURRENT_USER(), and any number of \
+    column IN (SELECT column FROM table WHERE user_column = CURRENT_USER() [AND filter])";
+
+/// What the conditions of a table's policies are read with. `E` is the error of whoever knows the other tables.
+pub struct Conditions<'a, E> {
+    pub table: &'a TableDef,
+    /// Stands for CURRENT_USER() while types are checked.
+    pub user: &'a UserId,
+    pub find_table: &'a dyn Fn(&TableRef) -> Result<TableDef, E>,
+}
+
+/// The stored form of what follows USING or WITH CHECK.
+pub fn condition_of<E: From<Error>>(
+    written: &Expr,
+    conditions: &Conditions<'_, E>,
+) -> Result<Condition, E> {
+    let sql = canonical(written);
+    if sql.len() > CONDITION_BYTES_MAX {
+        return Err(too_many("bytes in a condition", CONDITION_BYTES_MAX).into());
+    }
+    let own = Named {
+        table: conditions.table,
+        alias: None,
+    };
+    let (mut memberships, mut rest) = (Vec::new(), Vec::new());
+    for part in joined_by_and(written) {
+        match part {
+            Expr::InSubquery {
+                expr,
+                subquery,
+                negated: false,
+            } => memberships.push(membership(own.column(expr)?, subquery, conditions)?),
+            other => rest.push(other),
+        }
+        if memberships.len() > MEMBERSHIPS_MAX {
+            return Err(too_many("subqueries in a condition", MEMBERSHIPS_MAX).into());
+        }
+    }
+    Ok(Condition {
+        sql,
+        filter: own.filter(&rest, conditions.user)?,
+        memberships,
+    })
+}
+
+fn membership<E: From<Error>>(
+    column: &ColumnDef,
+    query: &ast::Query,
+    conditions: &Conditions<'_, E>,
+) -> Result<Membership, E> {
+    let parts = Subquery::of(query).ok_or_else(|| refused(format!("the subquery ({query})")))?;
+    let table = (conditions.find_table)(&parts.table)?;
+    if table.kind != TableKind::Shared {
+        let (id, kind) = (&table.id, table.kind);
+        let message = format!("a policy reads only SHARED tables, and `{id}` is a {kind} table");
+        return Err(Error::invalid(message).into());
+    }
+    let members = Named {
+        table: &table,
+        alias: parts.alias.as_deref(),
+    };
+    let selected = members.column(parts.selected)?;
+    check_comparable(column, selected)?;
+    let mut rest = joined_by_and(parts.filter);
+    let found = rest.iter().enumerate();
+    let (at, user_column) = found
+        .filter_map(|(at, part)| Some((at, members.user_column(part)?)))
+        .min_by_key(|(_, id)| table.primary_key.first() != Some(id))
+        .ok_or_else(|| refused("a subquery without `text column = CURRENT_USER()`"))?;
+    rest.remove(at);
+    Ok(Membership {
+        column: column.id,
+        query: MemberQuery {
+            table: table.number,
+            table_id: table.id.clone(),
+            selected: selected.id,
+            user_column,
+            filter: members.filter(&rest, conditions.user)?,
+        },
+    })
+}
+
+/// `SELECT selected FROM table alias WHERE filter`.
+struct Subquery<'a> {
+    selected: &'a Expr,
+    table: TableRef,
+    alias: Option<String>,
+    filter: &'a Expr,
+}
+
+impl<'a> Subquery<'a> {
+    /// `None` if the query has any other clause.
+    fn of(query: &'a ast::Query) -> Option<Self> {
+        let [(table, alias)] = Shape::of(query)?.tables.try_into().ok()?;
+        let (SetExpr::Select(select), None, None) =
+            (&*query.body, &query.order_by, &query.limit_clause)
+        else {
+            return None;
+        };
+        let [SelectItem::UnnamedExpr(selected) | SelectItem::ExprWithAlias { expr: selected, .. }] =
+            &select.projection[..]
+        else {
+            return None;
+        };
+        Some(Self {
+            selected,
+            table,
+            alias,
+            filter: select.selection.as_ref()?,
+        })
+    }
+}
+
+/// A table as expressions name it.
+#[derive(Clone, Copy)]
+struct Named<'a> {
+    table: &'a TableDef,
+    alias: Option<&'a str>,
+}
+
+impl<'a> Named<'a> {
+    fn node(self, expr: &Expr) -> Result<Node, Error> {
+        let Self { table, alias } = self;
+        let compiled = compile(expr, &ColumnScope::Table { table, alias });
+        Ok(compiled.map_err(in_policy)?.root.node)
+    }
+
+    fn column(self, expr: &Expr) -> Result<&'a ColumnDef, Error> {
+        match self.node(expr)? {
+            Node::Column(position) => Ok(&self.table.columns[position]),
+            _ => Err(refused(format!("`{expr}` in the place of a column"))),
+        }
+    }
+
+    /// The column of `column = CURRENT_USER()`, in either order.
+    fn user_column(self, part: &Expr) -> Option<ColumnId> {
+        let Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Eq,
+            right,
+        } = part
+        else {
+            return None;
+        };
+        let ((Node::Column(position), Node::Call { function, .. })
+        | (Node::Call { function, .. }, Node::Column(position))) =
+            (self.node(left).ok()?, self.node(right).ok()?)
+        else {
+            return None;
+        };
+        let column = &self.table.columns[position];
+        (function == Function::CurrentUser && column.data_type == DataType::Text)
+            .then_some(column.id)
+    }
+
+    /// `None` if the parts leave every row in.
+    fn filter(self, parts: &[&Expr], user: &UserId) -> Result<Option<RowFilter>, Error> {
+        let is_true = |part: &Expr| matches!(part, Expr::Value(value) if value.value == ast::Value::Boolean(true));
+        let parts = parts.iter().filter(|part| !is_true(part));
+        let parts = Vec::from_iter(parts.map(|part| Expr::Nested(Box::new((*part).clone()))));
+        if parts.is_empty() {
+            return Ok(None);
+        }
+        let mut filter = balanced(parts, &BinaryOperator::And);
+        Predicate::bind(&filter, self.table, self.alias, &[], user).map_err(in_policy)?;
+        let mut columns = Vec::new();
+        let named = ast::visit_expressions_mut(&mut filter, |expr| {
+            let name = match expr {
+                Expr::Identifier(name) => Some(name.clone()),
+                Expr::CompoundIdentifier(parts) => parts.last().cloned(),
+                _ => None,
+            };
+            if let Some(name) = name {
+                if fold(&name) == SEQ {
+                    return ControlFlow::Break(());
+                }
+                let position = self.table.column_index(&fold(&name));
+                columns.extend(position.map(|position| self.table.columns[position].id));
+                *expr = Expr::Identifier(name);
+            }
+            ControlFlow::Continue(())
+        });
+        if named.is_break() {
+            return Err(refused("`_seq`"));
+        }
+        columns.sort_unstable();
+        columns.dedup();
+        let sql = canonical(&filter);
+        Predicate::bind(&parse_expr(&sql)?, self.table, None, &[], user)?;
+        Ok(Some(RowFilter { sql, columns }))
+    }
+}
+
+/// In the order of the text.
+fn joined_by_and(condition: &Expr) -> Vec<&Expr> {
+    let (mut parts, mut left_over) = (Vec::new(), vec![condition]);
+    while let Some(expr) = left_over.pop() {
+        match expr {
+            Expr::Nested(inner) => left_over.push(inner),
+            Expr::BinaryOp {
+                left,
+                op: BinaryOperator::And,
+                right,
+            } => left_over.extend([&**right, &**left]),
+            part => parts.push(part),
+        }
+    }
+    parts
+}
+
+fn check_comparable(column: &ColumnDef, selected: &ColumnDef) -> Result<(), Error> {
+    let is_integer = |column: &ColumnDef| {
+        matches!(
+            column.data_type,
+            DataType::SmallInt | DataType::Int | DataType::BigInt
+        )
+    };
+    if column.data_type == selected.data_type || (is_integer(column) && is_integer(selected)) {
+        return Ok(());
+    }
+    Err(Error::Type {
+        message: format!(
+            "column '{}' is {}, but the subquery selects '{}', which is {}",
+            column.name, column.data_type, selected.name, selected.data_type
+        ),
+    })
+}
+
+fn in_policy(error: Error) -> Error {
+    match error {
+        Error::NotSimple(what) => refused(what),
+        Error::MissingParameter { .. } => refused("a parameter"),
+        other => other,
+    }
+}
+
+fn refused(what: impl std::fmt::Display) -> Error {
+    Error::Invalid {
+        message: format!("{what} cannot be part of a policy"),
+        hint: Some(FORM),
+    }
+}
+
+const fn too_many(what: &'static str, max: usize) -> Error {
+    Error::TooMany { what, max }
+}
