@@ -1,6 +1,7 @@
-//! Queries that stay: each change as it comes, or the rows as they are.
+//! Queries that stay: each change as it comes, the rows as they are, or the messages of a topic.
 
 mod changes;
+mod messages;
 mod screen;
 
 use kalam_link::core::statements::{Piece, pieces};
@@ -9,6 +10,7 @@ use crate::error::Error;
 use crate::shell::Shell;
 
 pub use changes::follow;
+pub use messages::consume;
 pub use screen::{leave_screen, screen};
 
 /// Whether a statement is one that follows a query.

@@ -13,6 +13,7 @@ pub(crate) mod openapi;
 pub(crate) mod serve;
 mod sql;
 mod stream;
+mod topics;
 mod unread;
 
 use std::sync::{Arc, OnceLock};
@@ -160,6 +161,7 @@ fn documented(
                 .with_state(Arc::clone(description)),
         )
         .merge(auth_routes().with_state(auth))
+        .merge(topics::routes(&parts.engine, sql))
         .merge(
             OpenApiRouter::new()
                 .routes(routes!(sql::run))

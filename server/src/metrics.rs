@@ -28,7 +28,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The routes with counters of their own; every other path counts as `none`.
-const ROUTES: [&str; 16] = [
+const ROUTES: [&str; 18] = [
     "/livez",
     "/readyz",
     "/health",
@@ -42,6 +42,8 @@ const ROUTES: [&str; 16] = [
     "/v1/api/auth/status",
     "/v1/api/auth/setup",
     "/v1/api/sql",
+    "/v1/api/topics/consume",
+    "/v1/api/topics/ack",
     "/v1/ws",
     "none",
     // The Admin UI, and what tests add.
@@ -262,6 +264,7 @@ pub(crate) struct RunningSql {
     metrics: Arc<Metrics>,
     started: Instant,
     ended: bool,
+    is_timed: bool,
 }
 
 impl RunningSql {
@@ -271,12 +274,18 @@ impl RunningSql {
             metrics: Arc::clone(metrics),
             started: Instant::now(),
             ended: false,
+            is_timed: true,
         }
     }
 
     /// The request was answered to its end: it does not count as cancelled.
     pub(crate) fn end(&mut self) {
         self.ended = true;
+    }
+
+    /// The request has waited because it was told to: it does not count as slow.
+    pub(crate) fn leave_untimed(&mut self) {
+        self.is_timed = false;
     }
 
     pub(crate) fn took(&self) -> Duration {
@@ -288,6 +297,9 @@ impl Drop for RunningSql {
     fn drop(&mut self) {
         let counters = &self.metrics.counters;
         counters.requests_running.decrement(1.0);
+        if !self.is_timed {
+            return;
+        }
         let took = self.took();
         counters.sql_seconds.record(took);
         self.metrics

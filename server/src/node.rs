@@ -160,6 +160,7 @@ impl Node {
 
     /// Lets the requests under way end, then syncs and closes the database.
     pub async fn stop(self) {
+        self.engine.end_waits_for_messages();
         self.server.stop().await;
         self.tidying.abort();
         let _ = self.tidying.await;

@@ -41,8 +41,15 @@ impl Statements {
         meta: RequestMeta<'_>,
         mut running: RunningSql,
     ) -> Answer {
-        let Outcome { results, error } = self.executor.execute(caller, request, meta).await;
+        let Outcome {
+            results,
+            error,
+            waits,
+        } = self.executor.execute(caller, request, meta).await;
         running.end();
+        if waits {
+            running.leave_untimed();
+        }
         self.metrics.statements_done(results.len());
         if let Some(error) = &error {
             self.metrics.statement_failed(error.code);

@@ -115,6 +115,9 @@ pub enum Command {
         #[arg(allow_hyphen_values = true)]
         sql: String,
     },
+    /// Print and acknowledge the messages of a topic, as a worker of a group, until Ctrl-C
+    #[command(name = "consume")]
+    Consume { topic: String, group: String },
     /// Show how a query is executed
     #[command(name = "explain")]
     Explain {

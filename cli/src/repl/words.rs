@@ -3,6 +3,7 @@
 /// Words of the language, each as it is suggested.
 pub const KEYWORDS: &[&str] = &[
     "ACCESS",
+    "ACK",
     "ADD",
     "ALL",
     "ALTER",
@@ -21,6 +22,7 @@ pub const KEYWORDS: &[&str] = &[
     "COMMIT",
     "COMPACT",
     "CONFLICT",
+    "CONSUME",
     "CREATE",
     "CROSS",
     "DEFAULT",
@@ -98,6 +100,8 @@ pub const KEYWORDS: &[&str] = &[
     "TBLPROPERTIES",
     "THEN",
     "TO",
+    "TOPIC",
+    "TOPICS",
     "TRUE",
     "UNION",
     "UNIQUE",

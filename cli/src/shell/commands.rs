@@ -53,6 +53,7 @@ pub async fn run(shell: &mut Shell, command: Command) -> Result<Flow, Error> {
         Command::Watch { seconds } => shell.watch(seconds.unwrap_or(WATCH_SECONDS)).await?,
         Command::Subscribe { sql } => live::follow(shell, &live::subscription_of(&sql)).await?,
         Command::Live { sql } => live::screen(shell, &sql).await?,
+        Command::Consume { topic, group } => live::consume(shell, &topic, &group).await?,
         Command::Copy { what } => copy(shell, &what).await?,
         Command::Health => health(shell).await?,
         Command::Output { target } => redirect(shell, target)?,

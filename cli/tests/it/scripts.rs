@@ -461,3 +461,33 @@ fn a_subscription_prints_each_change_until_it_is_interrupted() {
     unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
     assert_eq!(child.wait().unwrap().code(), Some(130));
 }
+
+#[test]
+fn consume_prints_and_acknowledges_each_message_until_it_is_interrupted() {
+    use std::io::{BufRead as _, BufReader};
+    let server = Server::start();
+    let setup =
+        "CREATE NAMESPACE chat; CREATE TABLE chat.m (id INT PRIMARY KEY); CREATE TOPIC chat.news;
+        ALTER TOPIC chat.news ADD SOURCE chat.m ON INSERT; CREATE USER 'ann' WITH INTERNAL";
+    server.out(&["-c", setup]);
+    let mut child = server
+        .kalam()
+        .args(["-q", "-F", "ndjson", "-n", "chat", "-c", "\\consume news g"])
+        .stdout(std::process::Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    for id in 0..2 {
+        let insert = format!("EXECUTE AS USER 'ann' (INSERT INTO chat.m VALUES ({id}))");
+        server.out(&["-c", &insert]);
+        let line: serde_json::Value =
+            serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+        let found = serde_json::json!([line["user"], line["op"], line["row"]["id"]]);
+        assert_eq!(found, serde_json::json!(["ann", "insert", id]));
+    }
+    // SAFETY: a signal to a child that has not been waited for.
+    unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
+    assert_eq!(child.wait().unwrap().code(), Some(130));
+    let lag = server.out(&["-q", "-F", "csv", "-c", "SELECT lag FROM system.topics"]);
+    assert_eq!(Vec::from_iter(lag.lines()), ["lag", "0"]);
+}

@@ -169,11 +169,16 @@ impl Client {
     ) -> Result<SqlResponse, Error> {
         match transport {
             Transport::Http => self.shared.http.sql(&request, &self.shared.tokens).await,
-            Transport::Socket => self.request_over_socket(request).await,
+            Transport::Socket => self.request_over_socket(request, Duration::ZERO).await,
         }
     }
 
-    async fn request_over_socket(&self, request: SqlRequest) -> Result<SqlResponse, Error> {
+    /// `wait` is how long the statement is meant to take, beyond the timeout of requests.
+    pub(crate) async fn request_over_socket(
+        &self,
+        request: SqlRequest,
+        wait: Duration,
+    ) -> Result<SqlResponse, Error> {
         let (reply, answer) = oneshot::channel();
         let query = SocketQuery {
             id: QueryId(self.shared.number()),
@@ -190,7 +195,7 @@ impl Client {
             self.shared.send(Command::Query { query, reply }).await?;
             answer.await.map_err(|_| Error::Closed)?
         };
-        let timeout = self.shared.request_timeout;
+        let timeout = self.shared.request_timeout.saturating_add(wait);
         let response =
             tokio::time::timeout(timeout, answered)
                 .await

@@ -86,6 +86,8 @@ pub enum Error {
     Subscription(#[from] SubscriptionError),
     #[error(transparent)]
     Query(#[from] QueryError),
+    #[error("not the name of a topic: `{0}`")]
+    TopicName(String),
     #[error("the client is closed")]
     Closed,
 }
@@ -128,6 +130,7 @@ impl Error {
             | Self::Session(_)
             | Self::Subscription(_)
             | Self::Query(_)
+            | Self::TopicName(_)
             | Self::Closed => None,
         }
     }

@@ -12,6 +12,8 @@ mod policy_needs;
 mod reconcile;
 mod saved_query;
 mod segment;
+mod taps;
+mod topic;
 mod user;
 mod write;
 
@@ -28,6 +30,8 @@ use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
 
 use member_changes::{MemberQueries, member_queries};
 pub(crate) use reconcile::reconcile;
+use taps::Taps;
+pub(crate) use topic::partition_of;
 
 use crate::catalog::Catalog;
 use crate::error::Error;
@@ -63,6 +67,8 @@ pub struct Applier {
     indexes: BTreeMap<TableNumber, Vec<IndexDef>>,
     /// What the policies in those schemas read.
     member_queries: MemberQueries,
+    /// Its copies of the topics.
+    taps: Taps,
     /// The segments that are being made: those of one round.
     begun: BTreeMap<Slice, Begun>,
     /// Of the data group (I1).
@@ -94,9 +100,11 @@ impl Applier {
             .into_iter()
             .map(|(number, defs)| (number, Arc::new(Layouts::new(defs))))
             .collect();
+        let topics = kalam_store::topic::COPIES.under(&snapshot, &GroupId::LOCAL)?;
         Ok(Self {
             catalog: Arc::new(Catalog::load(&snapshot)?),
             catalog_changed: false,
+            taps: Taps::new(topics, &schemas),
             member_queries: member_queries(&schemas),
             schemas,
             indexes,
@@ -171,6 +179,7 @@ impl Applier {
                 scope,
                 until,
             } => index::end_sweep(batch, &Slice::new(table, &scope), until),
+            Command::Topic { topic, command } => self.apply_topic(batch, topic, command),
             Command::Meta(command) => self.apply_meta(batch, command),
         };
         match result {
@@ -215,6 +224,7 @@ impl Applier {
         let floors = store_meta::TABLE_FLOORS.get(batch, &key)?;
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
+        self.taps.renew(number, &self.schemas);
         // A position of its own, so that whoever has read until before it is told of the new schema (I6).
         self.last_seq = SeqId(self.last_seq.0 + 1);
         let floors = TableFloors {
@@ -246,6 +256,7 @@ impl Applier {
             self.follow_policies(batch);
         }
         self.indexes.remove(&table);
+        self.forget_sources(batch, table);
         self.durable = true;
         Ok(Applied::Done)
     }
@@ -261,6 +272,7 @@ impl Applier {
             }
             self.forget_slice(batch, table, &scope)?;
         }
+        self.purge_messages_of(batch, &user)?;
         self.ask_for(batch, FileWork::PurgedUser(user));
         self.abandon_segments(batch, |slice| *slice == Slice::new(slice.table(), &scope))?;
         self.durable = true;

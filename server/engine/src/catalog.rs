@@ -1,5 +1,7 @@
-//! Namespaces, tables and views in memory. A catalog is immutable: each change publishes a new one, so a statement that
+//! Namespaces, tables, views and topics in memory. A catalog is immutable: each change publishes a new one, so a statement that
 //! holds one sees the same tables from its first name to its last.
+
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +12,8 @@ use kalam_model::{
 };
 use kalam_store::{Layouts, Reader, meta};
 use tokio::sync::RwLock;
+
+pub use topics::TopicCatalog;
 
 use crate::error::Error;
 
@@ -87,6 +91,7 @@ pub struct Catalog {
     tables: BTreeMap<TableId, Arc<Table>>,
     numbers: BTreeMap<TableNumber, Arc<Table>>,
     views: BTreeMap<TableId, Arc<ViewDef>>,
+    topics: Arc<TopicCatalog>,
 }
 
 impl Catalog {
@@ -145,6 +150,11 @@ impl Catalog {
         namespace: &'a Namespace,
     ) -> impl Iterator<Item = &'a Arc<ViewDef>> {
         in_namespace(&self.views, namespace)
+    }
+
+    #[must_use]
+    pub fn topics(&self) -> &TopicCatalog {
+        &self.topics
     }
 
     /// Whether the table is there, unchanged.
@@ -220,6 +230,9 @@ impl Catalog {
         for view in meta::VIEWS.all(reader)? {
             catalog.put_view(view);
         }
+        for topic in kalam_store::topic::TOPICS.all(reader)? {
+            catalog.topics_mut().put(topic);
+        }
         Ok(catalog)
     }
 
@@ -264,6 +277,10 @@ impl Catalog {
         if let Some(table) = self.tables.remove(id) {
             self.numbers.remove(&table.def.number);
         }
+    }
+
+    pub(crate) fn topics_mut(&mut self) -> &mut TopicCatalog {
+        Arc::make_mut(&mut self.topics)
     }
 
     pub(crate) fn put_view(&mut self, view: ViewDef) {

@@ -91,6 +91,7 @@ impl Engine {
             Applied::Table(def) => self.table_now(&def),
             Applied::Rejected(Rejection::Missing { .. }) => Err(Error::TableNotFound(id)),
             Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            Applied::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
             other => Err(unexpected(other)),
         }
     }
@@ -242,7 +243,7 @@ impl Engine {
         )
     }
 
-    async fn meta(&self, command: MetaCommand) -> Result<Applied, Error> {
+    pub(crate) async fn meta(&self, command: MetaCommand) -> Result<Applied, Error> {
         self.propose(GroupId::Meta, Command::Meta(command)).await
     }
 

@@ -1,5 +1,6 @@
 //! Why the engine did not do what it was asked.
 
+use kalam_model::topic::TopicRejection;
 use kalam_model::{Applied, ErrorCode, Namespace, QueryList, TableId, UserId};
 
 /// One error of the engine.
@@ -65,6 +66,13 @@ pub enum Error {
     NamespaceNotEmpty(Namespace),
     #[error("namespace '{0}' cannot be dropped")]
     NamespaceRequired(Namespace),
+
+    #[error(transparent)]
+    Topic(#[from] TopicRejection),
+    #[error("permission denied: consume topics")]
+    MayNotConsume,
+    #[error("a socket has at most {max} CONSUMEs that wait")]
+    TooManyWaits { max: usize },
 
     #[error("storage '{id}' is in use: {by}")]
     StorageInUse { id: String, by: String },
@@ -144,6 +152,10 @@ impl Error {
             Self::DiskFull => ErrorCode::DiskFull,
             Self::ShuttingDown => ErrorCode::ShuttingDown,
             Self::StatementTooLarge { .. } => ErrorCode::StatementTooLarge,
+            Self::Topic(TopicRejection::MessagesTooLarge) => ErrorCode::StatementTooLarge,
+            Self::Topic(_) => ErrorCode::InvalidInput,
+            Self::MayNotConsume => ErrorCode::PermissionDenied,
+            Self::TooManyWaits { .. } => ErrorCode::RateLimitExceeded,
             Self::Conflict => ErrorCode::Conflict,
             Self::Exists { .. } | Self::UserDeleted(_) => ErrorCode::AlreadyExists,
             Self::NamespaceNotFound(_) => ErrorCode::NamespaceNotFound,

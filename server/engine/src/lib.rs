@@ -19,6 +19,7 @@ mod propose;
 mod published;
 mod relaxed;
 mod seen;
+pub mod topics;
 pub mod users;
 
 use std::sync::Arc;
@@ -30,7 +31,7 @@ use kalam_store::{Slice, Snapshot, Store, meta};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 pub use apply::Applier;
-pub use catalog::{Catalog, Table};
+pub use catalog::{Catalog, Table, TopicCatalog};
 pub use error::Error;
 pub use job::{ColdTier, Job, JobInfo, JobKind, JobStatus, Jobs, Order};
 pub use lock::KeyGuard;

@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kalam_model::topic::Author;
 use kalam_model::{
     Applied, Mutation, Rejection, Scope, SeqId, TableDef, TableNumber, TableWrite, Timestamp,
-    WriteCommand,
+    UserId, WriteCommand,
 };
 use kalam_store::{Slice, stream};
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use tokio::runtime::Handle;
 
 use crate::Engine;
 use crate::error::Error;
+use crate::topics::Worker;
 
 /// Rows that one command deletes.
 const DELETED_AT_ONCE: usize = 1_024;
@@ -22,12 +24,16 @@ const DELETED_AT_ONCE: usize = 1_024;
 /// Others may delete the same rows or alter the table meanwhile. What stays ends with its TTL.
 const TRIES_MAX: usize = 8;
 
-/// The rows of one socket. They are deleted when it is dropped.
+/// A slice, and the [author](Author) of rows in it.
+type Inserted = (TableNumber, Scope, Option<UserId>);
+
+/// The rows of one socket, which are deleted when it is dropped, and the messages that it has taken.
 pub struct Presence {
     engine: Arc<Engine>,
     runtime: Handle,
     /// No more than the socket inserts within one TTL.
-    rows: Mutex<BTreeMap<(TableNumber, Scope), BTreeSet<SeqId>>>,
+    rows: Mutex<BTreeMap<Inserted, BTreeSet<SeqId>>>,
+    worker: Worker,
 }
 
 impl std::fmt::Debug for Presence {
@@ -40,10 +46,17 @@ impl Presence {
     #[must_use]
     pub fn new(engine: Arc<Engine>, runtime: Handle) -> Arc<Self> {
         Arc::new(Self {
+            worker: engine.published.topics.new_worker(),
             engine,
             runtime,
             rows: Mutex::default(),
         })
+    }
+
+    /// The socket as a consumer of topics.
+    #[must_use]
+    pub const fn worker(&self) -> &Worker {
+        &self.worker
     }
 
     /// [`Engine::write`] in a task of its own: rows that are written while the socket ends go too.
@@ -64,9 +77,12 @@ impl Presence {
             if let Some(table) = catalog.table_by_number(write.table)
                 && table.def.options.deletes_on_disconnect
             {
-                let seqs = rows.entry((write.table, write.scope)).or_default();
-                *seqs = seqs.split_off(&stream::floor_of(&table.def.options, command.time));
-                for (seq, mutation) in (next..).zip(&write.mutations) {
+                let floor = stream::floor_of(&table.def.options, command.time);
+                for (index, (seq, mutation)) in (next..).zip(&write.mutations).enumerate() {
+                    let author = Author::of(&write.authors, index).cloned();
+                    let inserted = (write.table, write.scope.clone(), author);
+                    let seqs = rows.entry(inserted).or_default();
+                    *seqs = seqs.split_off(&floor);
                     match mutation {
                         Mutation::Delete { old_seq, .. } => seqs.remove(old_seq),
                         _ => seqs.insert(SeqId(seq)),
@@ -80,11 +96,11 @@ impl Presence {
 
 impl Drop for Presence {
     fn drop(&mut self) {
-        for ((table, scope), seqs) in std::mem::take(self.rows.get_mut()) {
+        for (inserted, seqs) in std::mem::take(self.rows.get_mut()) {
             let engine = Arc::clone(&self.engine);
             self.runtime.spawn(async move {
                 for seqs in Vec::from_iter(seqs).chunks(DELETED_AT_ONCE) {
-                    match delete(&engine, table, &scope, seqs).await {
+                    match delete(&engine, &inserted, seqs).await {
                         Ok(()) | Err(Error::ShuttingDown) => {}
                         Err(error) => {
                             tracing::warn!(%error, "rows of a closed socket stay until they expire")
@@ -98,10 +114,10 @@ impl Drop for Presence {
 
 async fn delete(
     engine: &Engine,
-    number: TableNumber,
-    scope: &Scope,
+    (number, scope, author): &Inserted,
     seqs: &[SeqId],
 ) -> Result<(), Error> {
+    let number = *number;
     for _ in 0..TRIES_MAX {
         let Some(table) = engine.catalog().table_by_number(number).cloned() else {
             return Ok(());
@@ -132,6 +148,7 @@ async fn delete(
             scope: scope.clone(),
             omits_old_rows: false,
             mutations,
+            authors: Author::only(author.clone()),
         }];
         match engine
             .write(WriteCommand {

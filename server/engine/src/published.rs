@@ -5,6 +5,7 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
+use kalam_model::topic::TopicNumber;
 use kalam_model::{Change, SeqId, TableNumber, UserId, UserRecord};
 use kalam_store::Slice;
 use parking_lot::Mutex;
@@ -16,6 +17,7 @@ use crate::cold_news::{ColdNews, SliceName};
 use crate::error::Error;
 use crate::permits::Permits;
 use crate::seen::Seen;
+use crate::topics::Dispatch;
 
 /// Accounts in memory. The others are read when they are asked for.
 const USERS_CACHED: usize = 16_384;
@@ -36,6 +38,8 @@ pub struct Effects {
     pub(crate) members: Vec<MemberChange>,
     /// Hot rows that slices of tables with a flush policy have gained, or more.
     pub(crate) grown: Vec<(SliceName, u64)>,
+    /// Topics whose messages or groups have changed.
+    pub(crate) topics: BTreeSet<TopicNumber>,
     pub(crate) has_file_work: bool,
     /// An index is to be built or swept.
     pub(crate) has_index_work: bool,
@@ -59,6 +63,7 @@ pub(crate) struct Published {
     pub(crate) permits: Arc<Permits>,
     pub(crate) seen: Seen,
     pub(crate) cold: ColdNews,
+    pub(crate) topics: Dispatch,
     /// Wakes the thread that builds and sweeps indexes.
     pub(crate) indexer: OnceLock<SyncSender<()>>,
     /// The newest row of each STREAM table that got rows since the start. Lets the retention job leave idle tables alone.
@@ -75,6 +80,7 @@ impl Published {
             permits: Arc::new(Permits::new()),
             seen: Seen::default(),
             cold: ColdNews::default(),
+            topics: Dispatch::default(),
             indexer: OnceLock::new(),
             streams: Mutex::default(),
             started_at,
@@ -105,11 +111,15 @@ impl Published {
     pub(crate) fn publish(&self, effects: Effects) {
         let concerns_cold_tier =
             effects.catalog.is_some() || effects.has_file_work || !effects.grown.is_empty();
-        if let Some(catalog) = effects.catalog {
+        if let Some(catalog) = &effects.catalog {
             self.streams
                 .lock()
                 .retain(|table, _| catalog.table_by_number(*table).is_some());
-            self.catalog.store(catalog);
+            self.catalog.store(Arc::clone(catalog));
+        }
+        self.topics.wake(&effects.topics);
+        if let Some(catalog) = &effects.catalog {
+            self.topics.retain(catalog);
         }
         if concerns_cold_tier {
             self.cold.tell(effects.grown, effects.has_file_work);

@@ -26,6 +26,8 @@ pub enum Action {
     ChangeTable,
     /// Namespaces, storages, users, jobs and the cluster.
     Administer,
+    /// Reading topics, which hold rows of all users.
+    Consume,
 }
 
 /// The caller may not do this.
@@ -52,7 +54,7 @@ impl Caller {
     pub fn may(&self, action: Action) -> bool {
         match action {
             Action::Read | Action::Write => true,
-            Action::CreateTable(_) => self.role >= Role::Service,
+            Action::CreateTable(_) | Action::Consume => self.role >= Role::Service,
             Action::ChangeTable | Action::Administer => self.role.is_admin(),
         }
     }
@@ -108,6 +110,12 @@ impl Caller {
             Role::Dba => target <= Role::Dba,
             Role::System => true,
         }
+    }
+
+    /// The user of the messages that the caller's writes give. Administrators give none: no service may read their rows.
+    #[must_use]
+    pub fn author(&self) -> Option<UserId> {
+        (!self.role.is_admin()).then(|| self.user.clone())
     }
 
     /// The same request as another user.

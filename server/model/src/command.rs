@@ -17,6 +17,7 @@ use crate::seq_range::SeqRange;
 use crate::stamp::Timestamp;
 use crate::storage::StorageDef;
 use crate::table::{TableDef, TableNumber, ViewDef};
+use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
 use crate::user::{AuditRecord, RefreshFamily, UserRecord};
 
 /// What one group orders. `time` gives the sequence numbers their clock (I1).
@@ -74,6 +75,11 @@ pub enum Command {
         table: TableNumber,
         scope: Scope,
         until: SeqId,
+    },
+    /// To a data group: about the messages and groups of a topic. Rejected as stale if the topic was dropped.
+    Topic {
+        topic: TopicNumber,
+        command: TopicCommand,
     },
     /// To the meta group.
     Meta(MetaCommand),
@@ -138,7 +144,11 @@ impl TableWrite {
             Scope::User(user) => user.as_str().len(),
         };
         let mutations = self.mutations.iter().map(Mutation::encoded_bytes);
-        FRAME_BYTES + user + mutations.sum::<usize>()
+        let authors = self.authors.iter().map(|author| {
+            const AUTHOR_FRAME_BYTES: usize = 36;
+            AUTHOR_FRAME_BYTES + author.user.as_ref().map_or(0, |user| user.as_str().len())
+        });
+        FRAME_BYTES + user + mutations.chain(authors).sum::<usize>()
     }
 }
 
@@ -183,6 +193,9 @@ pub struct TableWrite {
     #[serde(default)]
     pub omits_old_rows: bool,
     pub mutations: Vec<Mutation>,
+    /// Empty unless the table is a source of a topic. A write without them to a table that has become one is stale.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub authors: Vec<Author>,
 }
 
 /// One change to one row.
@@ -230,7 +243,7 @@ pub enum MetaCommand {
         name: Namespace,
         description: Option<String>,
     },
-    /// Rejected if the namespace has tables or views left.
+    /// Rejected if the namespace has tables, views or topics left.
     DropNamespace {
         name: Namespace,
     },
@@ -265,6 +278,15 @@ pub enum MetaCommand {
     },
     DropView {
         id: TableId,
+    },
+    /// Rejected unless the stored revision is `topic.revision - 1`, or there is none and that is 0: then apply gives out
+    /// `topic.number`.
+    PutTopic {
+        topic: Box<TopicDef>,
+    },
+    DropTopic {
+        id: TableId,
+        number: TopicNumber,
     },
     /// Rejected unless the stored revision is `storage.revision - 1`, or there is none and that is 0.
     PutStorage {
@@ -353,6 +375,8 @@ pub enum Applied {
         table: TableNumber,
         indexes: Vec<IndexDef>,
     },
+    /// A topic as it stands now.
+    Topic(Box<TopicDef>),
     /// The answer of `BeginSegment`.
     Begun(Begun),
     Done,
@@ -398,6 +422,8 @@ pub enum Rejection {
     NamespaceNotEmpty { name: String },
     /// A policy of that table needs the table, column or index as it is.
     NeededByPolicy { policy: String, table: TableId },
+    /// A rule or limit of topics is in the way.
+    Topic(TopicRejection),
     /// A list of queries has no room.
     ListFull,
     /// A refresh token was used twice or its account has changed; its family is revoked.

@@ -18,6 +18,7 @@ pub mod seq_range;
 pub mod stamp;
 pub mod storage;
 pub mod table;
+pub mod topic;
 pub mod user;
 
 pub use caller::{Action, Caller, Denied};

@@ -27,7 +27,7 @@ fn require(call: &Call<'_>, action: Action) -> Result<(), Error> {
         Action::CreateTable(TableKind::Stream) => "create STREAM tables",
         Action::ChangeTable => "change tables and views",
         Action::Administer => "manage namespaces",
-        Action::Read | Action::Write => "do this",
+        Action::Read | Action::Write | Action::Consume => "do this",
     };
     Err(Error::PermissionDenied {
         action: action.to_owned(),

@@ -5,6 +5,7 @@
 //! meanwhile costs another try, which then runs under the locks, so that honest writers of a hot key meet no conflict.
 
 mod arbiters;
+mod authors;
 pub(crate) mod change;
 pub(crate) mod insert;
 pub(crate) mod permits;
@@ -326,6 +327,7 @@ fn again(
             index,
             row: mutation + 1,
         }),
+        Rejection::Topic(rejection) => Err(kalam_engine::Error::from(rejection).into()),
         Rejection::RequestMismatch => Err(key.map_or(Error::Conflict, RequestKey::reused)),
         other => {
             Err(kalam_engine::Error::UnexpectedAnswer(Box::new(Applied::Rejected(other))).into())
@@ -399,6 +401,7 @@ async fn evaluate_step(step: &Step<'_>, work: &mut Work) -> Result<Draft, Error>
         .prepared
         .plan(&table, || compile(step.statement, &table))?;
     let id = work.slice(&table, &scope);
+    work.authors(id).begin(call, &table);
     match (&plan.form, step.statement) {
         (Form::Insert(plan), Statement::Insert(statement)) => {
             insert::evaluate(call, statement, &table, plan, work, id).await

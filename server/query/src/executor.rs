@@ -25,13 +25,15 @@ use crate::result::{self, Answer};
 use crate::select::{Planner, Selection};
 use crate::server_facts::ServerFacts;
 use crate::unsent::UnsentAnswers;
-use crate::{cold_tier, ddl, dml, encode, live, read, saved_queries, transaction, users};
+use crate::{cold_tier, ddl, dml, encode, live, read, saved_queries, topics, transaction, users};
 
 /// What a request gave: a result per statement, up to the one that failed.
 #[derive(Debug)]
 pub struct Outcome {
     pub results: Vec<Answer>,
     pub error: Option<ServerError>,
+    /// Whether a statement was one that waits for messages: the time that it took says nothing about the server.
+    pub waits: bool,
 }
 
 /// The batches of one SELECT. Limits end it with an error, never silently.
@@ -76,10 +78,10 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
     ) -> Outcome {
-        let mut results = Vec::new();
+        let (mut results, mut waits) = (Vec::new(), false);
         let ran = match self.spread(request) {
             Ok((request, spread)) => self
-                .run(caller, &request, meta, &mut results)
+                .run(caller, &request, meta, &mut results, &mut waits)
                 .await
                 .map_err(|error| error.with_given_numbers(spread.as_ref())),
             Err(error) => Err(error),
@@ -87,6 +89,7 @@ impl Executor {
         Outcome {
             results,
             error: ran.err().map(|error| error.to_server_error()),
+            waits,
         }
     }
 
@@ -136,6 +139,7 @@ impl Executor {
         request: &SqlRequest,
         meta: RequestMeta<'_>,
         results: &mut Vec<Answer>,
+        waits: &mut bool,
     ) -> Result<(), Error> {
         let (script, mut call) = self.open(caller, request, meta)?;
         let several = script.statements.len() > 1;
@@ -145,6 +149,7 @@ impl Executor {
             if index > 0 {
                 call.restart();
             }
+            *waits |= topics::waits(&script.statements[index].parsed.statement);
             let part = several.then_some(index);
             let text = &request.sql[script.statements[index].parsed.range.clone()];
             let key = call.request_key(request, part, text)?;
@@ -346,6 +351,7 @@ impl Call<'_> {
             Statement::KillLiveQuery { id } => live::kill(self, id).await,
             Statement::KillSession { id } => live::kill_session(self, id).await,
             Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
+            Statement::Topic(statement) => topics::run(self, statement).await,
             Statement::Unsupported { what } => Err(Error::unsupported(what.clone())),
             Statement::Commit => Err(Error::NoTransaction { word: "COMMIT" }),
             Statement::Rollback => Err(Error::NoTransaction { word: "ROLLBACK" }),

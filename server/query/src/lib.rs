@@ -37,6 +37,7 @@ mod syntax;
 mod system;
 mod table;
 mod ties;
+mod topics;
 mod transaction;
 mod unsent;
 mod users;

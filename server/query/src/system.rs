@@ -24,6 +24,7 @@ mod storages;
 mod table_schemas;
 mod table_sizes;
 mod tables;
+pub(crate) mod topics;
 mod users;
 
 use std::sync::Arc;
@@ -90,17 +91,19 @@ const TABLES: &[ServerTable] = &[
     table_schemas::TABLE,
     table_sizes::TABLE,
     tables::TABLE,
+    topics::TABLE,
     users::TABLE,
 ];
 
 impl ServerTable {
-    /// `system.*` is for administrators, `jobs` for services too; `information_schema` and some tables show everybody what they may see.
+    /// `system.*` is for administrators, `jobs` and `topics` for services too; `information_schema` and some tables show everybody what they may see.
     fn is_for(&self, caller: &Caller) -> bool {
         self.namespace == INFORMATION_SCHEMA
             || OF_EVERYBODY.contains(&self.name)
             || PRIVATE.contains(&self.name)
             || caller.role.is_admin()
-            || (self.name == jobs::TABLE.name && caller.role == Role::Service)
+            || ([jobs::TABLE.name, topics::TABLE.name].contains(&self.name)
+                && caller.role == Role::Service)
     }
 
     fn fields(&self) -> Vec<Field> {

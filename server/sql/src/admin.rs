@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::input::Input;
 use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
 
-/// In statements about accounts and saved queries, puts a string in the place of each parameter.
+/// In statements about accounts, saved queries and messages, puts a string in the place of each parameter.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
     let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
     let begins = |words: &str| words.split(' ').enumerate().all(|(at, word)| is(at, word));
@@ -20,6 +20,10 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
         "RESTORE USER",
         "SAVE QUERY",
         "DROP SAVED QUERY",
+        "CONSUME",
+        "ACK",
+        "NACK",
+        "KEEP",
     ];
     if is(2, "TABLE") || !forms.into_iter().any(begins) {
         return Ok(());

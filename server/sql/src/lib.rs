@@ -36,6 +36,7 @@ mod subscribe;
 #[cfg(test)]
 mod testing;
 mod tokens;
+pub mod topic;
 mod types;
 
 pub use array_params::{Spread, spread_arrays};

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use kalam_link_core::SeqId;
 use kalam_link_core::message::SubscribeOptions;
+use kalam_model::topic::Payload;
 use kalam_model::{AccessLevel, TableKind};
 use sqlparser::tokenizer::Token;
 
@@ -14,7 +15,7 @@ use crate::input::Input;
 use crate::statement::NewOptions;
 
 /// The longest life of a stream row and the longest memory of deletes: ten years.
-const HOURS_MAX: u32 = 10 * 366 * 24;
+pub(crate) const HOURS_MAX: u32 = 10 * 366 * 24;
 const SECONDS_MAX: u32 = HOURS_MAX * 3_600;
 
 /// After WITH. The kind stands here as TYPE.
@@ -79,6 +80,27 @@ pub(crate) fn subscribe_options(input: &mut Input<'_>) -> Result<SubscribeOption
         "SUBSCRIBE TO",
     )?;
     Ok(options)
+}
+
+/// After WITH of ADD SOURCE.
+pub(crate) fn source_payload(input: &mut Input<'_>) -> Result<Payload, Error> {
+    let mut payload = Payload::default();
+    each(
+        input,
+        |name, value| {
+            if name != "PAYLOAD" {
+                return Ok(false);
+            }
+            let is_meant = |known: &Payload| known.as_str().eq_ignore_ascii_case(value.as_str());
+            payload = Payload::ALL
+                .into_iter()
+                .find(is_meant)
+                .ok_or_else(|| wrong(name, "expected 'key', 'full' or 'diff'"))?;
+            Ok(true)
+        },
+        "ADD SOURCE",
+    )?;
+    Ok(payload)
 }
 
 /// False if the option is none of those that can be changed.

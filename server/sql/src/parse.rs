@@ -39,7 +39,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
     parse_with(text, &[])
 }
 
-/// The same. Statements about accounts and saved queries have no expressions, and take their parameters here: they must not be kept.
+/// The same. Statements about accounts, saved queries and messages have no expressions, and take their parameters here: they must not be kept.
 pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
     if pieces.is_empty() {
@@ -298,6 +298,8 @@ fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Erro
         Some(Statement::Index(statement))
     } else if let Some(statement) = crate::policy::statement(input)? {
         Some(Statement::Policy(statement))
+    } else if let Some(statement) = crate::topic::statement(input)? {
+        Some(Statement::Topic(Box::new(statement)))
     } else {
         crate::saved_query::statement(input)?.map(Statement::SavedQuery)
     })

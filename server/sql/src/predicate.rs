@@ -14,6 +14,7 @@ use crate::eval::compare::compare;
 use crate::eval::effort::Effort;
 use crate::expr::settle::Settle;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, Typed, compile};
+use crate::functions::Function;
 use crate::point_filter::{KeyPart, equal_key};
 use crate::restrictions::restrictions;
 
@@ -55,6 +56,28 @@ impl Predicate {
             },
             None => Filter::Any(Box::new(root)),
         }))
+    }
+
+    /// [`bind`](Self::bind) for a filter that is kept and holds for everybody: it has neither parameters nor a current user.
+    pub(crate) fn of_row_alone(filter: &ast::Expr, table: &TableDef) -> Result<Self, Error> {
+        let scope = ColumnScope::Table { table, alias: None };
+        let mut is_of_statement = false;
+        compile(filter, &scope)?.root.visit(&mut |node| {
+            is_of_statement |= matches!(
+                node,
+                Node::Parameter { .. }
+                    | Node::NumberParameter(_)
+                    | Node::Call {
+                        function: Function::CurrentUser,
+                        ..
+                    }
+            );
+        });
+        if is_of_statement {
+            return Err(Error::NotSimple("a parameter or CURRENT_USER()".to_owned()));
+        }
+        let unused = UserId::new("nobody").expect("a plain word names a user");
+        Self::bind(filter, table, None, &[], &unused)
     }
 
     /// Whether the row passes: a filter that is NULL does not let it. `row` has the values of all columns, `seq` is its

@@ -11,6 +11,7 @@ use crate::policy::PolicyStatement;
 use crate::saved_query::SavedQueryStatement;
 use crate::storage::StorageStatement;
 use crate::subscribe::Subscription;
+use crate::topic::TopicStatement;
 
 /// A table, view or index as written: the namespace may be left to the request. Unquoted names are folded to lower case.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -126,6 +127,8 @@ pub enum Statement {
     },
 
     SavedQuery(SavedQueryStatement),
+    /// Topics and their consumers.
+    Topic(Box<TopicStatement>),
 
     /// Part of the language, not of this server: answered with UNSUPPORTED and this name.
     Unsupported {

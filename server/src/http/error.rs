@@ -1,4 +1,4 @@
-//! Errors as answers: the envelope of `/v1/api/sql`, and the smaller form of `/v1/api/auth/*`.
+//! Errors as answers: the envelope of `/v1/api/sql`, and the smaller forms of `/v1/api/auth/*` and `/v1/api/topics/*`.
 
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -19,6 +19,15 @@ pub(crate) struct Failure {
     /// `error` in answers of `/v1/api/auth/*`; follows from the code unless it is given.
     pub word: Option<&'static str>,
     pub retry_after_s: Option<u64>,
+}
+
+/// Why a request about a topic failed.
+#[derive(Serialize, utoipa::ToSchema)]
+pub(crate) struct TopicError {
+    /// A sentence.
+    error: String,
+    /// `FORBIDDEN`, or a code of `/v1/api/sql`: `NOT_FOUND`, `INTERNAL_ERROR`, …
+    code: String,
 }
 
 impl From<ServerError> for Failure {
@@ -50,6 +59,8 @@ impl Failure {
     pub(crate) fn answer_at(self, path: &str) -> Response {
         if path.starts_with("/v1/api/auth/") {
             self.answer_auth()
+        } else if path.starts_with("/v1/api/topics/") {
+            self.answer_topics()
         } else {
             self.answer_sql(0.0)
         }
@@ -72,6 +83,19 @@ impl Failure {
         let body = AuthError {
             error: self.word().to_owned(),
             message: self.error.message.clone(),
+        };
+        with_headers(json(self.status(), &body), self.retry_after_s)
+    }
+
+    /// As `/v1/api/topics/*` answer.
+    pub(crate) fn answer_topics(self) -> Response {
+        let code = match self.error.code {
+            ErrorCode::PermissionDenied => "FORBIDDEN",
+            code => code.as_str(),
+        };
+        let body = TopicError {
+            error: self.error.message.clone(),
+            code: code.to_owned(),
         };
         with_headers(json(self.status(), &body), self.retry_after_s)
     }

@@ -19,6 +19,7 @@ use crate::key::{self, Slice};
 use crate::meta::{self, AtRisk};
 use crate::snapshot::Snapshot;
 use crate::synced::SyncedMark;
+use crate::topic;
 use crate::wal::{self, Damage};
 
 /// Column families are made once, at the start: no lock is needed to find one.
@@ -389,6 +390,14 @@ impl Store {
                 Some(&range.end),
             );
         }
+    }
+
+    /// The same for the messages of all topics.
+    pub fn compact_messages(&self) {
+        let (family, range) = (self.inner.family(Family::Meta), topic::keys_of_messages());
+        self.inner
+            .database
+            .compact_range_cf(family, Some(range.start), Some(range.end));
     }
 
     /// Gives the disk back that rows of a slice took before they went cold. Blocks.

@@ -23,6 +23,7 @@ mod slice;
 mod snapshot;
 pub mod stream;
 mod synced;
+pub mod topic;
 mod wal;
 
 #[cfg(test)]

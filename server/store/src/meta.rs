@@ -1,6 +1,6 @@
 //! Typed records of the system: catalog, users, settings, counters, and what each group keeps about itself.
 //!
-//! A [`Space`] is one kind of record, in the form of [`record`].
+//! A [`Space`] is one kind of record, in the form of [`record`]. The spaces 30 to 36 are in [`topic`](crate::topic).
 
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
@@ -151,7 +151,7 @@ pub struct Space<K: ?Sized, V> {
 }
 
 impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
-    const fn new(tag: u8, what: &'static str) -> Self {
+    pub(crate) const fn new(tag: u8, what: &'static str) -> Self {
         Self {
             tag,
             what,

@@ -16,6 +16,7 @@ mod indexes;
 mod isolation;
 mod scale;
 mod sql_logic;
+mod topics;
 mod ws;
 
 /// Where `Cargo.toml` of the server is. Asked at run time: a test that was compiled in another clone of the repository

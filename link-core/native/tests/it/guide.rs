@@ -183,6 +183,25 @@ async fn credentials_and_the_link() -> Result<(), Error> {
     answer.map(drop)
 }
 
+/// The tests of the server run consumers against real topics. This server answers with rows that are no messages.
+#[tokio::test]
+async fn consuming() -> Result<(), Error> {
+    let client = Client::connect(start().await, Auth::jwt("token")).await?;
+    let consume = async {
+        client
+            .consume("ai.questions", "assistant")
+            .run(|event| async move {
+                println!("{} asks {}", event.user, event.row["body"]);
+                Ok::<_, Error>(())
+            })
+            .await?;
+        Ok(())
+    };
+    let ended: Result<(), Error> = consume.await;
+    assert!(matches!(ended, Err(Error::Query(_))), "{ended:?}");
+    Ok(())
+}
+
 #[tokio::test]
 async fn settings() -> Result<(), Error> {
     let token = "token";

@@ -63,6 +63,7 @@ impl Applier {
         self.require_namespace(name)?;
         if self.catalog.tables_in(name).next().is_some()
             || self.catalog.views_in(name).next().is_some()
+            || self.catalog.topics().of_namespace(name).next().is_some()
         {
             return Err(Rejection::NamespaceNotEmpty {
                 name: name.to_string(),
@@ -106,6 +107,7 @@ impl Applier {
         {
             return Err(Rejection::Stale.into());
         }
+        self.check_topics_fit(&table)?;
         policy_needs::check_alter(&self.catalog, &stored.def, &table)?;
         if table.policies.is_some() {
             batch.use_format_4()?;
@@ -125,6 +127,7 @@ impl Applier {
         meta::TABLES.delete(batch, id);
         meta::TABLE_HISTORY.delete_under(batch, &number)?;
         meta::INDEXES.delete_under(batch, &number)?;
+        self.drop_sources(batch, number);
         self.change_catalog().remove_table(id);
         Ok(Applied::Done)
     }

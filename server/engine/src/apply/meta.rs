@@ -28,6 +28,8 @@ impl Applier {
             M::DropIndex { table, index } => self.drop_index(batch, table, index),
             M::PutView { view, replace } => self.put_view(batch, view, replace),
             M::DropView { id } => self.drop_view(batch, &id),
+            M::PutTopic { topic } => self.put_topic(batch, topic),
+            M::DropTopic { id, number } => self.drop_topic(batch, &id, number),
             M::PutStorage { storage } => put_storage(batch, &storage),
             M::DropStorage { id } => self.drop_storage(batch, &id),
             M::CreateUser { user } => self.create_user(batch, &user),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use kalam_model::topic::TopicCommand;
 use kalam_model::{Applied, Command, MetaCommand, Namespace, TableNumber, Timestamp};
 use kalam_store::{Store, Sync};
 
@@ -69,5 +70,21 @@ fn differences(applier: &Applier) -> Vec<Command> {
         .keys()
         .filter(|number| !wanted.contains(number));
     commands.extend(gone.map(|number| Command::DropTable { table: *number }));
+    commands.extend(differences_of_topics(applier));
     commands
+}
+
+fn differences_of_topics(applier: &Applier) -> impl Iterator<Item = Command> {
+    let (wanted, copies) = (applier.catalog.topics(), &applier.taps);
+    let changed = wanted
+        .all()
+        .filter(|def| copies.topic(def.number) != Some(*def))
+        .map(|def| (def.number, TopicCommand::Define(Box::new((**def).clone()))));
+    let gone = copies
+        .topics()
+        .filter(|copy| wanted.get(&copy.id).map(|def| def.number) != Some(copy.number))
+        .map(|copy| (copy.number, TopicCommand::Forget));
+    changed
+        .chain(gone)
+        .map(|(topic, command)| Command::Topic { topic, command })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kalam_model::topic::{Author, Operation};
 use kalam_model::{
     Applied, Begun, Change, ChangeKind, FileWork, Mutation, Rejection, RequestRecord, Row, RowKey,
     Scope, Segment, SeqId, SeqRange, SliceFolder, TableKind, TableNumber, TableWrite, WriteCommand,
@@ -14,6 +15,7 @@ use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_c
 
 use super::index::IndexWriter;
 use super::member_changes::MemberChange;
+use super::taps::{Messages, Tap, Tapped};
 use super::{Applier, Refusal};
 
 /// A table as one write sees it.
@@ -22,7 +24,8 @@ struct Target<'a> {
     number: TableNumber,
     slice: &'a Slice,
     indexes: IndexWriter<'a>,
-    /// Whether its changes are collected, for subscribers or policies. What apply writes does not depend on subscribers (I2).
+    /// Whether the change at hand is collected, for subscribers, policies or topics. What apply writes does not depend on
+    /// subscribers (I2).
     watched: bool,
     /// The segment of the slice that is being made.
     begun: Option<&'a Begun>,
@@ -41,6 +44,7 @@ struct Aftermath {
     folders: Vec<SliceFolder>,
     untold: Vec<Slice>,
     members: Vec<MemberChange>,
+    messages: Messages,
 }
 
 impl Applier {
@@ -58,7 +62,10 @@ impl Applier {
         let mut next = first;
         let mut durable = command.request.is_some();
         let mut streams = Vec::new();
-        let mut aftermath = Aftermath::default();
+        let mut aftermath = Aftermath {
+            messages: Messages::at(command.time),
+            ..Aftermath::default()
+        };
         for write in command.writes {
             let layouts = self.check_schema(&write)?;
             if layouts.current().kind == TableKind::Stream {
@@ -78,7 +85,9 @@ impl Applier {
             self.effects.streams.insert(table, outcome.last_seq);
         }
         self.last_seq = self.last_seq.max(outcome.last_seq);
-        self.durable |= durable;
+        // Also of STREAM tables: no consumer sees a message that a crash could take back (I17).
+        self.durable |= durable || !aftermath.messages.topics.is_empty();
+        self.effects.topics.extend(aftermath.messages.topics);
         self.effects.untold.extend(aftermath.untold);
         for change in aftermath.members {
             change.store(batch);
@@ -104,14 +113,17 @@ impl Applier {
             scope,
             omits_old_rows,
             mutations,
+            authors,
             ..
         } = write;
         let slice = Slice::new(table, &scope);
         let indexes = self.indexes.get(&table).map_or(&[][..], Vec::as_slice);
+        let watched = self.watched.contains(&table) || self.member_queries.contains_key(&table);
+        let taps = self.taps.of_table(table);
         let mut target = Target {
             layouts,
             number: table,
-            watched: self.watched.contains(&table) || self.member_queries.contains_key(&table),
+            watched,
             begun: self.begun.get(&slice),
             slice: &slice,
             indexes: IndexWriter::new(layouts.current(), indexes, &slice, first),
@@ -120,10 +132,23 @@ impl Applier {
             gained: 0,
             has_untold: false,
         };
-        for mutation in mutations {
-            if let Some(kind) =
-                apply_mutation(batch, &mut target, mutation, next, next.0 - first.0)?
-            {
+        for (index, mutation) in mutations.into_iter().enumerate() {
+            let author = Author::of(&authors, index).filter(|_| is_tapped(taps, &mutation));
+            target.watched = watched || author.is_some();
+            let kind = apply_mutation(batch, &mut target, mutation, next, next.0 - first.0)?;
+            if let Some(user) = author {
+                // Without its old row: the write was made before the source was there.
+                let kind = kind.as_ref().ok_or(Rejection::Stale)?;
+                let (table, seq) = (&**layouts.current(), next);
+                let change = Tapped {
+                    table,
+                    kind,
+                    seq,
+                    user,
+                };
+                aftermath.messages.write(batch, taps, &change)?;
+            }
+            if let Some(kind) = kind.filter(|_| watched) {
                 self.effects
                     .changes
                     .push(change(&target, &scope, next, kind));
@@ -131,33 +156,12 @@ impl Applier {
             next.0 += 1;
         }
         target.indexes.check(batch)?;
-        if target.indexes.needs_sweep {
-            let (scope, until) = (scope.clone(), next);
-            SWEEPS.put(
-                batch,
-                &slice,
-                &Sweep {
-                    table,
-                    scope,
-                    until,
-                },
-            );
-            self.effects.has_index_work = true;
-        }
-        let folder = |Segment { place, .. }| SliceFolder {
-            table,
-            scope: scope.clone(),
-            place,
-        };
-        aftermath
-            .folders
-            .extend(target.touched.into_values().map(folder));
-        aftermath
-            .untold
-            .extend(target.has_untold.then(|| slice.clone()));
+        self.effects.has_index_work |= target.indexes.needs_sweep;
         if target.gained > 0 && layouts.current().options.flush_policy.is_some() {
-            self.effects.grown.push(((table, scope), target.gained));
+            let slice = (table, scope.clone());
+            self.effects.grown.push((slice, target.gained));
         }
+        aftermath.note(batch, target, &scope, next);
         Ok(next)
     }
 
@@ -193,8 +197,44 @@ impl Applier {
         if layouts.current().schema_version != write.schema_version {
             return Err(Rejection::SchemaChanged { table });
         }
+        if write.authors.is_empty() && !self.taps.of_table(table).is_empty() {
+            return Err(Rejection::Stale);
+        }
         Ok(Arc::clone(layouts))
     }
+}
+
+impl Aftermath {
+    /// Takes what is left to do after the mutations of one slice, which end before `until`.
+    fn note(&mut self, batch: &mut Batch, target: Target<'_>, scope: &Scope, until: SeqId) {
+        let table = target.number;
+        if target.indexes.needs_sweep {
+            let sweep = Sweep {
+                table,
+                scope: scope.clone(),
+                until,
+            };
+            SWEEPS.put(batch, target.slice, &sweep);
+        }
+        let folder = |Segment { place, .. }| SliceFolder {
+            table,
+            scope: scope.clone(),
+            place,
+        };
+        self.folders
+            .extend(target.touched.into_values().map(folder));
+        self.untold
+            .extend(target.has_untold.then(|| target.slice.clone()));
+    }
+}
+
+fn is_tapped(taps: &[Tap], mutation: &Mutation) -> bool {
+    let operation = match mutation {
+        Mutation::Insert { .. } => Operation::Insert,
+        Mutation::Update { .. } => Operation::Update,
+        Mutation::Delete { .. } => Operation::Delete,
+    };
+    taps.iter().any(|tap| tap.operation == operation)
 }
 
 fn change(target: &Target<'_>, scope: &Scope, seq: SeqId, kind: ChangeKind) -> Change {

@@ -1,5 +1,7 @@
-//! Removes what has outlived its time: rows of STREAM tables, tombstones, answers of requests, refresh families, audit
+//! Removes what has outlived its time: rows of STREAM tables, messages of topics, tombstones, answers of requests, refresh families, audit
 //! records, and what dropped users leave. Reads the clock and proposes cuts; what is below a cut, apply decides (I2).
+
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -127,6 +129,9 @@ impl Job {
             }
             self.propose(&command)?;
         }
+        if !self.plan.emptied.is_empty() && !self.stop.is_closing() {
+            self.store.compact_messages();
+        }
         while !self.stop.is_closing()
             && let Some(slot) = self.plan.emptied.pop_first()
         {
@@ -153,6 +158,7 @@ struct Plan {
     user_ms: u64,
     slow_due_ms: u64,
     streams: BTreeMap<TableNumber, StreamState>,
+    topics: topics::Expiry,
     /// Slots with files that may still hold what purged accounts had.
     emptied: BTreeSet<Slot>,
     /// The slots of accounts that were purged until then are in `emptied`, or compacted.
@@ -174,6 +180,7 @@ impl Plan {
             user_ms: u64::from(options.user_retention_days) * DAY_MS,
             slow_due_ms: now_ms + SLOW_FIRST_MS,
             streams: BTreeMap::new(),
+            topics: topics::Expiry::default(),
             emptied: BTreeSet::new(),
             purges_known_until: before(now_ms, UNCOMPACTED_MS_MAX),
         }
@@ -186,7 +193,7 @@ impl Plan {
         now_ms: u64,
     ) -> Result<Vec<Command>, Error> {
         let catalog = published.catalog();
-        let mut commands = Vec::new();
+        let mut commands = self.topics.due(&catalog, store, before(now_ms, 0))?;
         self.streams
             .retain(|number, _| catalog.table_by_number(*number).is_some());
         for stream in catalog

@@ -157,6 +157,7 @@ impl Bench {
             schema_version: self.table.schema_version,
             scope: Scope::Shared,
             omits_old_rows: false,
+            authors: Vec::new(),
             mutations: mutations.collect(),
         };
         self.commit(vec![Command::Write(WriteCommand {
@@ -409,6 +410,7 @@ fn a_window_of_events_is_read_again_when_too_few_are_left() {
             schema_version: bench.table.schema_version,
             scope: Scope::Shared,
             omits_old_rows: false,
+            authors: Vec::new(),
             mutations: vec![Mutation::Insert { row }],
         };
         bench.commit(vec![Command::Write(WriteCommand {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use kalam_model::topic::TopicCommand;
 use kalam_model::{Applied, Command, GroupId, MetaCommand};
 use kalam_store::{Batch, Snapshot, Store, Sync};
 use parking_lot::Mutex;
@@ -32,6 +33,9 @@ const LARGE_BYTES: usize = 64 << 10;
 
 /// Large commands that may wait, in bytes altogether.
 const LARGE_WAITING_BYTES_MAX: usize = 128 << 20;
+
+/// The conditions of topics are parsed and evaluated by recursion. Only what is used of a stack takes memory.
+const STACK_BYTES: usize = 8 << 20;
 
 pub(crate) struct LocalOptions {
     pub(crate) durability: Durability,
@@ -86,6 +90,7 @@ impl LocalProposer {
         };
         let thread = std::thread::Builder::new()
             .name("kalam-writer".to_owned())
+            .stack_size(STACK_BYTES)
             .spawn(move || writer.run())
             .map_err(Error::Thread)?;
         Ok(Self {
@@ -348,6 +353,10 @@ impl Writer {
             Command::Meta(MetaCommand::DropTable { number, .. }) => {
                 Some(Command::DropTable { table: *number })
             }
+            Command::Meta(MetaCommand::DropTopic { number, .. }) => Some(Command::Topic {
+                topic: *number,
+                command: TopicCommand::Forget,
+            }),
             Command::Meta(MetaCommand::PurgeUser { id, .. }) => {
                 Some(Command::PurgeUser { user: id.clone() })
             }
@@ -361,6 +370,10 @@ impl Writer {
             (Applied::Indexes { table, indexes }, _) => Command::PutIndexes {
                 table: *table,
                 indexes: indexes.clone(),
+            },
+            (Applied::Topic(def), _) => Command::Topic {
+                topic: def.number,
+                command: TopicCommand::Define(def.clone()),
             },
             (Applied::Done, Some(removal)) => removal,
             _ => return Ok(applied),

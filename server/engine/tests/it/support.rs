@@ -142,6 +142,7 @@ pub fn table_write(table: TableNumber, scope: &Scope, mutations: Vec<Mutation>) 
         schema_version: 1,
         scope: scope.clone(),
         omits_old_rows: false,
+        authors: Vec::new(),
         mutations,
     }
 }

@@ -12,6 +12,7 @@ fn write(mutations: Vec<Mutation>) -> WriteCommand {
         schema_version: 1,
         scope,
         omits_old_rows: false,
+        authors: Vec::new(),
         mutations,
     };
     WriteCommand {

@@ -50,7 +50,7 @@ pub(crate) async fn alter(
     Ok(call.message(format!("Namespace '{namespace}' updated successfully")))
 }
 
-/// CASCADE drops views and tables first, each in a step of its own: a crash between them leaves a smaller namespace.
+/// CASCADE drops topics, views and tables first, each in a step of its own: a crash between them leaves a smaller namespace.
 pub(crate) async fn remove(
     call: &Call<'_>,
     name: &str,
@@ -72,6 +72,9 @@ pub(crate) async fn remove(
     if cascade {
         super::policies::remove_all(call, &catalog, |table| table.id.namespace == namespace)
             .await?;
+        for topic in catalog.topics().of_namespace(&namespace) {
+            gone_is_fine(engine.drop_topic(topic).await)?;
+        }
         let views: Vec<_> = catalog
             .views_in(&namespace)
             .map(|view| view.id.clone())
@@ -93,9 +96,11 @@ pub(crate) async fn remove(
 fn gone_is_fine(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {
     match dropped {
         Ok(())
-        | Err(kalam_engine::Error::TableNotFound(_) | kalam_engine::Error::ViewNotFound(_)) => {
-            Ok(())
-        }
+        | Err(
+            kalam_engine::Error::TableNotFound(_)
+            | kalam_engine::Error::ViewNotFound(_)
+            | kalam_engine::Error::NotFound { .. },
+        ) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }

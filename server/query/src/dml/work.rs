@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use kalam_engine::{PendingRows, Table};
 use kalam_link_core::SeqId;
+use kalam_model::topic::{TopicDef, TopicRejection};
 use kalam_model::{
     Caller, IndexDef, IndexValues, Mutation, Purpose, Row, RowKey, Scope, TableDef, TableKind,
     TableNumber, TableWrite, Timestamp,
@@ -16,6 +17,7 @@ use kalam_store::index::Entries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
 use crate::context::Moment;
+use crate::dml::authors::Authors;
 use crate::error::Error;
 
 /// Old rows that one command carries, outside of its limit. With more, subscribers read on from storage.
@@ -84,6 +86,7 @@ struct SliceWork {
     stored: Option<Lookup>,
     /// Those of the replaced versions that may lie in segments, with their rows as far as the command carries them.
     cold: BTreeMap<SeqId, Option<Row>>,
+    authors: Authors,
 }
 
 impl SliceWork {
@@ -235,6 +238,7 @@ impl Work {
             by_key: HashMap::new(),
             stored: None,
             cold: BTreeMap::new(),
+            authors: Authors::default(),
         };
         work.stored = self
             .moment
@@ -242,6 +246,10 @@ impl Work {
             .map(|moment| Lookup::new(work.reader(&moment.snapshot)));
         self.slices.push(work);
         SliceId(self.slices.len() - 1)
+    }
+
+    pub fn authors(&mut self, id: SliceId) -> &mut Authors {
+        &mut self.slices[id.0].authors
     }
 
     /// Whether a query of the caller may give other rows of the table after this work than before: they were written, or the
@@ -313,6 +321,7 @@ impl Work {
         };
         self.budget.add(row.encoded_bytes())?;
         self.slices[id.0].entries[entry].row = Some(row);
+        self.authors(id).touch(entry);
         Ok(Ticket { slice: id.0, entry })
     }
 
@@ -386,6 +395,7 @@ impl Work {
             self.budget
                 .add(row.as_ref().map_or(0, Row::encoded_bytes))?;
             self.slices[id.0].entries[entry].row = row;
+            self.authors(id).touch(entry);
             return Ok(Ticket { slice: id.0, entry });
         }
         self.push(
@@ -421,6 +431,7 @@ impl Work {
             work.by_key.insert(key.clone(), index);
         }
         work.entries.push(entry);
+        work.authors.touch(index);
         Ok(Ticket {
             slice: id.0,
             entry: index,
@@ -457,13 +468,15 @@ impl Work {
         Ok(true)
     }
 
-    /// Apply reads no file, but subscribers are told old values: the command has to carry those of cold rows.
+    /// Apply reads no file, but subscribers and topics are told old values: the command has to carry those of cold rows.
     pub async fn fetch_old_rows(&mut self, carried: Carried) -> Result<(), Error> {
         let mut bytes = 0;
         for work in &mut self.slices {
             let Some(stored) = &mut work.stored else {
                 continue;
             };
+            // Topics cannot read on from storage.
+            let needs_all = work.authors.needs_old_rows;
             let keyed = work.entries.iter().filter(|entry| entry.key.is_some());
             let versions = keyed.filter_map(|entry| entry.base);
             let cold = match carried {
@@ -471,14 +484,17 @@ impl Work {
                 Carried::All => versions.collect(),
             };
             for (index, &seq) in cold.iter().enumerate() {
-                let row = if bytes <= OLD_BYTES_MAX {
+                let row = if needs_all || bytes <= OLD_BYTES_MAX {
                     stored.by_seq(seq, &cold[index + 1..]).await?
                 } else {
                     None
                 };
                 bytes += row.as_ref().map_or(0, Row::encoded_bytes);
+                if needs_all && bytes > TopicDef::COMMAND_BYTES_MAX {
+                    return Err(kalam_engine::Error::from(TopicRejection::MessagesTooLarge).into());
+                }
                 work.cold
-                    .insert(seq, row.filter(|_| bytes <= OLD_BYTES_MAX));
+                    .insert(seq, row.filter(|_| needs_all || bytes <= OLD_BYTES_MAX));
             }
         }
         Ok(())
@@ -512,6 +528,7 @@ impl Work {
                 next += 1;
                 mutations.push(mutation);
             }
+            let authors = work.authors.seal(&offsets);
             sealed.offsets.push(offsets);
             if mutations.is_empty() {
                 continue;
@@ -522,6 +539,7 @@ impl Work {
                 scope: work.scope,
                 omits_old_rows,
                 mutations,
+                authors,
             });
             sealed.tables.push(work.table);
         }

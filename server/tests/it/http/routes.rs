@@ -23,6 +23,8 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/v1/api/auth/status"),
     ("POST", "/v1/api/auth/setup"),
     ("POST", "/v1/api/sql"),
+    ("POST", "/v1/api/topics/consume"),
+    ("POST", "/v1/api/topics/ack"),
     ("GET", "/v1/ws"),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use kalam_model::topic::Author;
 use kalam_model::{
     Applied, Command, MetaCommand, Mutation, Place, Rejection, SeqRange, SliceFolder, TableWrite,
     Timestamp, WriteCommand,
@@ -166,6 +167,7 @@ fn delete_rows(tools: &Tools, folder: &SliceFolder, seqs: SeqRange) -> Result<u6
                 .schema_version,
             scope: folder.scope.clone(),
             omits_old_rows: true,
+            authors: Author::only(None),
             mutations: keys
                 .into_iter()
                 .map(|(key, old_seq)| Mutation::Delete {

@@ -1,0 +1,85 @@
+//! Prints the messages of a topic as a worker of a group, line by line, until Ctrl-C.
+
+use std::num::NonZeroU16;
+
+use kalam_link::{ChangeType, Event, Json, json};
+use nu_ansi_term::Style as Ansi;
+
+use crate::args::Format;
+use crate::error::Error;
+use crate::output::{Style, counted, harmless};
+use crate::shell::{Messages, Pager, Shell};
+
+/// Acknowledges each message once it is written. At the prompt Ctrl-C ends it well; a script ends with it.
+///
+/// # Errors
+///
+/// The server's, those of the way there and of the output, and [`Error::Interrupted`].
+pub async fn consume(shell: &mut Shell, topic: &str, group: &str) -> Result<(), Error> {
+    let mut consumer = shell.client.consume(topic, group);
+    if let Some(namespace) = &shell.namespace {
+        consumer = consumer.namespace(namespace);
+    }
+    if shell.messages == Messages::Shown {
+        shell.say(&format!("-- consuming as group {group}; Ctrl-C ends it"));
+    }
+    let interrupts = shell.interrupts.clone();
+    let output_failed = tokio::sync::Notify::new();
+    let stop = async {
+        let failed = async {
+            output_failed.notified().await;
+            Ok(())
+        };
+        let _ = interrupts.end(failed).await;
+    };
+    let (mut printed, mut end) = (0, Error::Interrupted);
+    let print = |event: Event| {
+        let line = line(&shell.style, &event);
+        let written = shell.sink.write(line.as_bytes(), Pager::Off);
+        let outcome = written.and_then(|()| shell.sink.flush());
+        printed += u64::from(outcome.is_ok());
+        std::future::ready(outcome.map_err(|error| {
+            end = error;
+            output_failed.notify_one();
+            "the message was not written"
+        }))
+    };
+    let consumer = consumer.concurrency(NonZeroU16::MIN);
+    consumer.run_until(stop, print).await?;
+    if matches!(end, Error::Interrupted) && shell.is_prompt() {
+        // The terminal has written ^C where the cursor was.
+        shell.say(&format!("\n-- {}", counted(printed, "message")));
+        return Ok(());
+    }
+    Err(end)
+}
+
+/// For people, or an object for programs.
+fn line(style: &Style, event: &Event) -> String {
+    let op = match event.op {
+        ChangeType::Insert => "insert",
+        ChangeType::Update => "update",
+        ChangeType::Delete => "delete",
+    };
+    let (partition, offset, user) = (event.partition, event.offset, event.user.as_str());
+    let row = Json::Object(event.row.clone());
+    if matches!(
+        style.format,
+        Format::Table | Format::Expanded | Format::Markdown
+    ) {
+        let place = format!("{partition}:{offset}");
+        let place = style.paint.apply(Ansi::new().dimmed(), &place);
+        let rest = format!("{op} {} by {user}  {row}", event.table);
+        return format!("{place}  {}\n", harmless(&rest));
+    }
+    let object = json!({
+        "partition_id": partition,
+        "offset": offset,
+        "timestamp_ms": event.timestamp_ms,
+        "user": user,
+        "op": op,
+        "table_id": event.table,
+        "row": row,
+    });
+    format!("{object}\n")
+}

@@ -1,0 +1,55 @@
+//! A message of a topic, as a row of CONSUME has it.
+
+use kalam_link_core::http::QueryResult;
+use kalam_link_core::message::{ChangeType, RowObject};
+use kalam_link_core::session::QueryError;
+use kalam_link_core::{Field, UserId};
+use serde_json::Value as Json;
+
+/// One change that a topic has kept.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Event {
+    pub partition: u16,
+    pub offset: u64,
+    /// Who made the change.
+    pub user: UserId,
+    pub op: ChangeType,
+    /// `namespace.table`.
+    pub table: String,
+    /// The primary key; `None` if the table has none.
+    pub key: Option<RowObject>,
+    /// The payload: cells by the names of their columns, and `_seq`.
+    pub row: RowObject,
+    /// Milliseconds since 1970.
+    pub timestamp_ms: u64,
+    /// 1 at first, one more each time that the group gets the message again.
+    pub attempt: u32,
+}
+
+impl Event {
+    /// The rows of the answer to a CONSUME.
+    pub fn all_of(result: &QueryResult) -> Result<Vec<Self>, QueryError> {
+        let rows = result.rows.iter().flatten();
+        rows.map(|row| Self::of(&result.schema, row))
+            .collect::<Option<_>>()
+            .ok_or_else(|| QueryError::Unreadable("they are no messages of a topic".to_owned()))
+    }
+
+    fn of(schema: &[Field], row: &[Json]) -> Option<Self> {
+        let cell = |name: &str| row.get(schema.iter().position(|field| field.name == name)?);
+        let text = |name| cell(name)?.as_str();
+        let object = |text| serde_json::from_str::<RowObject>(text).ok();
+        Some(Self {
+            partition: cell("partition_id")?.as_u64()?.try_into().ok()?,
+            offset: text("offset")?.parse().ok()?,
+            user: UserId::new(text("user")?)?,
+            op: serde_json::from_value(cell("op")?.clone()).ok()?,
+            table: text("table_id")?.to_owned(),
+            key: text("key").and_then(object),
+            row: object(text("payload")?)?,
+            timestamp_ms: text("timestamp_ms")?.parse().ok()?,
+            attempt: cell("attempt")?.as_u64()?.try_into().ok()?,
+        })
+    }
+}

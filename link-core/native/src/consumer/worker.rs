@@ -1,0 +1,223 @@
+//! The loop of a worker: asks for as many messages as handlers may begin, runs those, and tells the server how they ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{AbortHandle, BoxFuture, Fuse, FusedFuture as _, abortable};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use kalam_link_core::UserId;
+
+use super::Event;
+use super::group::{Asked, Group, Place};
+use crate::client::Link;
+use crate::error::Error;
+
+/// A third of the time after which the server gives a message to another worker.
+const KEEP_INTERVAL: Duration = Duration::from_secs(20);
+
+/// The longest delay after a failed handler; the first is a second.
+const DELAY_SECONDS_MAX: u32 = 60;
+
+/// Offsets of one ACK; the server takes no more.
+const ACK_OFFSETS_MAX: usize = 10_000;
+
+/// How a handler ended.
+enum Ended {
+    Done(Place),
+    Failed {
+        place: Place,
+        attempt: u32,
+    },
+    /// Its message has gone to another worker.
+    Cancelled,
+}
+
+pub(super) async fn run<F, E>(
+    group: &Group,
+    concurrency: usize,
+    stop: impl Future<Output = ()>,
+    mut handler: impl FnMut(Event) -> F,
+) -> Result<(), Error>
+where
+    F: Future<Output = Result<(), E>>,
+    E: Display,
+{
+    let mut stop = pin!(stop.fuse());
+    let mut link = group.client().link();
+    let mut asking = Fuse::<Asked>::terminated();
+    let (mut handlers, mut running) = (FuturesUnordered::new(), Running::default());
+    let mut reports = Reports::new(group);
+    loop {
+        if stop.is_terminated() && handlers.is_empty() {
+            return reports.finish().await;
+        }
+        if !stop.is_terminated() && asking.is_terminated() && handlers.len() < concurrency {
+            asking = group.ask(concurrency - handlers.len()).fuse();
+        }
+        tokio::select! {
+            // In this order: messages of a new connection must not be cancelled for the loss of the one before.
+            biased;
+            changed = link.changed() => {
+                changed.map_err(|_| Error::Closed)?;
+                if !matches!(*link.borrow_and_update(), Link::Ready { .. }) {
+                    running.cancel_all();
+                }
+            }
+            Some((number, ended)) = handlers.next() => {
+                running.forget(number);
+                reports.add(Result::unwrap_or(ended, Ok::<_, Error>(Ended::Cancelled))?);
+            }
+            told = reports.next() => told?,
+            events = &mut asking, if !asking.is_terminated() => {
+                for event in events.map_err(|_| Error::Closed)?? {
+                    let user = event.user.clone();
+                    let (place, attempt) = ((event.partition, event.offset), event.attempt);
+                    // It came again because its ACK was lost with a connection, and that is being sent again.
+                    if reports.done.contains(&place) {
+                        continue;
+                    }
+                    let (handling, abort) = abortable(handle(group, place, attempt, handler(event)));
+                    let number = running.begin(user, abort);
+                    handlers.push(handling.map(move |ended| (number, ended)));
+                }
+            }
+            () = &mut stop, if !stop.is_terminated() => asking = Fuse::terminated(),
+        }
+    }
+}
+
+/// Runs a handler, and keeps its message meanwhile.
+async fn handle<E: Display>(
+    group: &Group,
+    place: Place,
+    attempt: u32,
+    handling: impl Future<Output = Result<(), E>>,
+) -> Result<Ended, Error> {
+    let keeping = async {
+        loop {
+            tokio::time::sleep(KEEP_INTERVAL).await;
+            if !group.keep(place).await? {
+                return Ok(Ended::Cancelled);
+            }
+        }
+    };
+    tokio::select! {
+        ended = keeping => ended,
+        outcome = handling => Ok(match outcome {
+            Ok(()) => Ended::Done(place),
+            Err(error) => {
+                tracing::warn!(%error, offset = place.1, attempt, "a handler failed; its message comes again");
+                Ended::Failed { place, attempt }
+            }
+        }),
+    }
+}
+
+/// The handlers that run, by a number of their own.
+#[derive(Default)]
+struct Running {
+    handlers: BTreeMap<u64, (UserId, AbortHandle)>,
+    begun: u64,
+}
+
+impl Running {
+    /// A handler that still runs for the same user has lost its message.
+    fn begin(&mut self, user: UserId, abort: AbortHandle) -> u64 {
+        for (_, earlier) in self.handlers.values().filter(|(other, _)| *other == user) {
+            earlier.abort();
+        }
+        self.begun += 1;
+        self.handlers.insert(self.begun, (user, abort));
+        self.begun
+    }
+
+    fn forget(&mut self, number: u64) {
+        self.handlers.remove(&number);
+    }
+
+    fn cancel_all(&self) {
+        self.handlers.values().for_each(|(_, abort)| abort.abort());
+    }
+}
+
+/// What the server is still to be told. It gives no further message of those users until then, which bounds all this.
+struct Reports<'a> {
+    group: &'a Group,
+    /// Handled, and not known to be acknowledged.
+    done: BTreeSet<Place>,
+    /// At most one, so that what ends meanwhile shares the next. Gives what it has acknowledged.
+    acks: FuturesUnordered<BoxFuture<'a, Result<Vec<Place>, Error>>>,
+    nacks: FuturesUnordered<BoxFuture<'a, Result<(), Error>>>,
+}
+
+impl<'a> Reports<'a> {
+    fn new(group: &'a Group) -> Self {
+        Self {
+            group,
+            done: BTreeSet::new(),
+            acks: FuturesUnordered::new(),
+            nacks: FuturesUnordered::new(),
+        }
+    }
+
+    fn add(&mut self, ended: Ended) {
+        match ended {
+            Ended::Done(place) => {
+                self.done.insert(place);
+            }
+            Ended::Failed { place, attempt } => {
+                let delay = 2_u32.saturating_pow(attempt.saturating_sub(1));
+                let nack = self.group.give_back(place, delay.min(DELAY_SECONDS_MAX));
+                self.nacks.push(nack.boxed());
+            }
+            Ended::Cancelled => {}
+        }
+    }
+
+    /// Waits until one more statement has ended, for ever if there is nothing to tell. Dropping the future loses nothing.
+    async fn next(&mut self) -> Result<(), Error> {
+        if self.acks.is_empty() && !self.done.is_empty() {
+            let places = Vec::from_iter(self.done.iter().copied());
+            self.acks.push(acknowledge(self.group, places).boxed());
+        }
+        tokio::select! {
+            Some(acknowledged) = self.acks.next() => {
+                for place in acknowledged? {
+                    self.done.remove(&place);
+                }
+                Ok(())
+            }
+            Some(told) = self.nacks.next() => told,
+            else => std::future::pending().await,
+        }
+    }
+
+    /// Tries once more. What does not arrive comes again.
+    async fn finish(mut self) -> Result<(), Error> {
+        self.acks.clear();
+        acknowledge(self.group, Vec::from_iter(self.done)).await?;
+        while let Some(told) = self.nacks.next().await {
+            told?;
+        }
+        Ok(())
+    }
+}
+
+/// Takes places in order. Gives those before the first statement without an answer.
+async fn acknowledge(group: &Group, mut places: Vec<Place>) -> Result<Vec<Place>, Error> {
+    let mut told = 0;
+    while let Some(&(partition, _)) = places.get(told) {
+        let next = places[told..].iter().take(ACK_OFFSETS_MAX);
+        let of_partition = next.take_while(|place| place.0 == partition);
+        let offsets = Vec::from_iter(of_partition.map(|place| place.1));
+        if !group.acknowledge(partition, &offsets).await? {
+            break;
+        }
+        told += offsets.len();
+    }
+    places.truncate(told);
+    Ok(places)
+}

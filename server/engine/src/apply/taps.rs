@@ -1,0 +1,243 @@
+//! Turns changes of rows into messages, in the batch of their command (I17).
+//!
+//! A *tap* is a source of a topic, made ready for the current version of its table.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kalam_link_core::cell::{append_cell, append_text};
+use kalam_model::topic::{
+    Message, Operation, Payload, TopicDef, TopicNumber, TopicRejection, TopicSource,
+};
+use kalam_model::{ChangeKind, Row, SeqId, TableDef, TableNumber, Timestamp, UserId, Value};
+use kalam_sql::Predicate;
+use kalam_sql::topic::bind_condition;
+use kalam_store::{Batch, Layouts, topic};
+
+use super::Refusal;
+
+type Schemas = BTreeMap<TableNumber, Arc<Layouts>>;
+
+/// The data group's copies of the topics, and the taps that follow from them.
+#[derive(Default)]
+pub(super) struct Taps {
+    topics: BTreeMap<TopicNumber, Arc<TopicDef>>,
+    /// Only of tables that have any; in order of topic.
+    of_tables: BTreeMap<TableNumber, Vec<Tap>>,
+}
+
+pub(super) struct Tap {
+    topic: Arc<TopicDef>,
+    pub(super) operation: Operation,
+    condition: Option<Predicate>,
+    payload: Payload,
+}
+
+impl Taps {
+    pub(super) fn new(topics: Vec<TopicDef>, schemas: &Schemas) -> Self {
+        let mut taps = Self::default();
+        for def in topics {
+            taps.define(def, schemas);
+        }
+        taps
+    }
+
+    pub(super) fn topic(&self, number: TopicNumber) -> Option<&Arc<TopicDef>> {
+        self.topics.get(&number)
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = &Arc<TopicDef>> {
+        self.topics.values()
+    }
+
+    pub(super) fn of_table(&self, table: TableNumber) -> &[Tap] {
+        self.of_tables.get(&table).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn define(&mut self, def: TopicDef, schemas: &Schemas) {
+        let def = Arc::new(def);
+        let before = self.topics.insert(def.number, Arc::clone(&def));
+        for def in before.iter().chain([&def]) {
+            self.renew_sources(def, schemas);
+        }
+    }
+
+    pub(super) fn forget(&mut self, number: TopicNumber, schemas: &Schemas) {
+        if let Some(def) = self.topics.remove(&number) {
+            self.renew_sources(&def, schemas);
+        }
+    }
+
+    fn renew_sources(&mut self, def: &TopicDef, schemas: &Schemas) {
+        for source in &def.sources {
+            self.renew(source.table, schemas);
+        }
+    }
+
+    /// Makes the taps of a table anew, after a change of it or of its sources.
+    pub(super) fn renew(&mut self, table: TableNumber, schemas: &Schemas) {
+        self.of_tables.remove(&table);
+        let Some(layouts) = schemas.get(&table) else {
+            return;
+        };
+        for def in self.topics.values() {
+            for source in def.sources.iter().filter(|source| source.table == table) {
+                let tap = Tap::new(def, source, layouts.current());
+                self.of_tables.entry(table).or_default().push(tap);
+            }
+        }
+    }
+}
+
+impl Tap {
+    fn new(topic: &Arc<TopicDef>, source: &TopicSource, table: &TableDef) -> Self {
+        // The meta group lets no table and condition meet that do not fit; another version of the server may see that otherwise.
+        let bind = |condition: &str| {
+            bind_condition(condition, table)
+                .inspect_err(|error| {
+                    tracing::error!(%error, topic = %topic.id, "a source keeps every change: its WHERE does not fit its table");
+                })
+                .ok()
+        };
+        Self {
+            topic: Arc::clone(topic),
+            operation: source.operation,
+            condition: source.condition.as_deref().and_then(bind),
+            payload: source.payload,
+        }
+    }
+
+    /// A condition that fails on a row neither fails the write nor loses the message.
+    fn lets_pass(&self, row: &Row, seq: SeqId) -> bool {
+        let condition = self.condition.as_ref();
+        condition.is_none_or(|condition| condition.matches(&row.0, seq).unwrap_or(true))
+    }
+}
+
+/// One change, with all that its messages say.
+pub(super) struct Tapped<'a> {
+    pub(super) table: &'a TableDef,
+    pub(super) kind: &'a ChangeKind,
+    pub(super) seq: SeqId,
+    pub(super) user: &'a UserId,
+}
+
+/// The messages that one command has written.
+#[derive(Default)]
+pub(super) struct Messages {
+    at: Timestamp,
+    bytes: usize,
+    /// Each once.
+    pub(super) topics: Vec<TopicNumber>,
+}
+
+impl Messages {
+    pub(super) fn at(at: Timestamp) -> Self {
+        Self {
+            at,
+            ..Self::default()
+        }
+    }
+
+    /// Writes a message for each tap that wants the change.
+    pub(super) fn write(
+        &mut self,
+        batch: &mut Batch,
+        taps: &[Tap],
+        change: &Tapped<'_>,
+    ) -> Result<(), Refusal> {
+        let (operation, row) = match change.kind {
+            ChangeKind::Insert { new } => (Operation::Insert, new),
+            ChangeKind::Update { new, .. } => (Operation::Update, new),
+            ChangeKind::Delete { old, .. } => (Operation::Delete, old),
+        };
+        let wants = |tap: &&Tap| tap.operation == operation && tap.lets_pass(row, change.seq);
+        for tap in taps.iter().filter(wants) {
+            let table = change.table;
+            let has_key = !table.primary_key.is_empty();
+            let message = Message {
+                offset: 0,
+                at: self.at,
+                user: change.user.clone(),
+                table: table.id.to_string(),
+                operation,
+                key: has_key.then(|| Object::of(table, row, table.key_indexes()).end()),
+                payload: payload(tap.payload, change, row),
+            };
+            self.bytes += message.bytes();
+            if message.payload.len() > TopicDef::MESSAGE_BYTES_MAX
+                || self.bytes > TopicDef::COMMAND_BYTES_MAX
+            {
+                return Err(TopicRejection::MessagesTooLarge.into());
+            }
+            topic::append(batch, tap.topic.partition_of(change.user), message)?;
+            if !self.topics.contains(&tap.topic.number) {
+                self.topics.push(tap.topic.number);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `row` is the new one, of a delete the old one.
+fn payload(payload: Payload, change: &Tapped<'_>, row: &Row) -> String {
+    let table = change.table;
+    let all = 0..table.columns.len();
+    let mut object = match (payload, change.kind) {
+        (Payload::Full, _) | (Payload::Diff, ChangeKind::Insert { .. }) => {
+            Object::of(table, row, all)
+        }
+        (Payload::Key, _) | (Payload::Diff, ChangeKind::Delete { .. }) => {
+            Object::of(table, row, table.key_indexes())
+        }
+        (Payload::Diff, ChangeKind::Update { old, .. }) => {
+            let changed =
+                Vec::from_iter(all.filter(|&index| differs(&old.0[index], &row.0[index])));
+            let columns = table.key_indexes().chain(changed.iter().copied());
+            let mut object = Object::of(table, row, columns);
+            let before = Object::of(table, old, changed.into_iter()).end();
+            object.field("_old").extend_from_slice(before.as_bytes());
+            object
+        }
+    };
+    append_text(&change.seq.to_string(), object.field("_seq"));
+    object.end()
+}
+
+/// As consumers see it: a NaN that stays one has not changed.
+fn differs(old: &Value, new: &Value) -> bool {
+    let cell = |value| {
+        let mut text = Vec::new();
+        append_cell(value, &mut text);
+        text
+    };
+    old != new && cell(old) != cell(new)
+}
+
+/// A JSON object that is being written.
+struct Object(Vec<u8>);
+
+impl Object {
+    fn of(table: &TableDef, row: &Row, columns: impl Iterator<Item = usize>) -> Self {
+        let mut object = Self(vec![b'{']);
+        for index in columns {
+            append_cell(&row.0[index], object.field(&table.columns[index].name));
+        }
+        object
+    }
+
+    /// Writes the name; the value is to follow.
+    fn field(&mut self, name: &str) -> &mut Vec<u8> {
+        if self.0.len() > 1 {
+            self.0.push(b',');
+        }
+        append_text(name, &mut self.0);
+        self.0.push(b':');
+        &mut self.0
+    }
+
+    fn end(mut self) -> String {
+        self.0.push(b'}');
+        String::from_utf8(self.0).expect("JSON is text")
+    }
+}

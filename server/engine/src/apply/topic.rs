@@ -1,0 +1,281 @@
+//! Topics: their definitions in the meta group, and the data group's commands about their messages and groups.
+
+use std::sync::Arc;
+
+use kalam_model::topic::{
+    Acknowledged, GroupName, Partition, Start, TopicCommand, TopicDef, TopicNumber, TopicRejection,
+};
+use kalam_model::{Applied, GroupId, Rejection, TableDef, TableId, TableNumber, Timestamp, UserId};
+use kalam_sql::topic::bind_condition;
+use kalam_store::topic::progress::{self, Position};
+use kalam_store::{Batch, hot, meta, topic};
+
+use super::ddl::missing;
+use super::{Applier, Refusal, purged};
+
+impl From<TopicRejection> for Refusal {
+    fn from(rejection: TopicRejection) -> Self {
+        Rejection::Topic(rejection).into()
+    }
+}
+
+/// The meta group's part.
+impl Applier {
+    pub(super) fn put_topic(
+        &mut self,
+        batch: &mut Batch,
+        mut def: Box<TopicDef>,
+    ) -> Result<Applied, Refusal> {
+        let namespace = &def.id.namespace;
+        self.catalog
+            .namespace(namespace)
+            .ok_or_else(|| missing(namespace))?;
+        match self.catalog.topics().get(&def.id) {
+            None if def.revision == 1 => {
+                let number = meta::next_number(batch, topic::TOPIC_COUNTER)?;
+                def.number =
+                    TopicNumber(u32::try_from(number).expect("nobody makes four billion topics"));
+            }
+            Some(_) if def.revision == 1 => {
+                let name = def.id.to_string();
+                return Err(Rejection::Exists { name }.into());
+            }
+            Some(stored) if (stored.number, stored.revision + 1) == (def.number, def.revision) => {}
+            _ => return Err(Rejection::Stale.into()),
+        }
+        self.check_sources(&def)?;
+        batch.use_format_4()?;
+        self.store_topic(batch, TopicDef::clone(&def));
+        Ok(Applied::Topic(def))
+    }
+
+    fn check_sources(&self, def: &TopicDef) -> Result<(), Refusal> {
+        if def.sources.len() > TopicDef::SOURCES_MAX {
+            return Err(TopicRejection::TooManySources.into());
+        }
+        for source in &def.sources {
+            let table = self
+                .catalog
+                .table_by_number(source.table)
+                .ok_or(Rejection::Stale)?;
+            let others = self.catalog.topics().of_table(source.table);
+            let sources = others
+                .filter(|other| other.number != def.number)
+                .flat_map(|other| &other.sources)
+                .chain(&def.sources)
+                .filter(|other| other.table == source.table);
+            if sources.count() > TopicDef::SOURCES_OF_TABLE_MAX {
+                return Err(TopicRejection::TooManySources.into());
+            }
+            check_conditions(def, &table.def)?;
+        }
+        Ok(())
+    }
+
+    /// Before a table gets a new version.
+    pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), Refusal> {
+        let mut topics = self.catalog.topics().of_table(table.number);
+        topics.try_for_each(|def| check_conditions(def, table))
+    }
+
+    /// With DROP TABLE. The data group does the same to its copies when it forgets the table.
+    pub(super) fn drop_sources(&mut self, batch: &mut Batch, table: TableNumber) {
+        let topics = self.catalog.topics().of_table(table);
+        for def in Vec::from_iter(topics.filter_map(|def| def.without_table(table))) {
+            self.store_topic(batch, def);
+        }
+    }
+
+    pub(super) fn drop_topic(
+        &mut self,
+        batch: &mut Batch,
+        id: &TableId,
+        number: TopicNumber,
+    ) -> Result<Applied, Refusal> {
+        let stored = self.catalog.topics().get(id);
+        stored
+            .filter(|def| def.number == number)
+            .ok_or_else(|| missing(id))?;
+        topic::TOPICS.delete(batch, id);
+        self.change_catalog().topics_mut().remove(id);
+        Ok(Applied::Done)
+    }
+
+    fn store_topic(&mut self, batch: &mut Batch, def: TopicDef) {
+        topic::TOPICS.put(batch, &def.id, &def);
+        self.change_catalog().topics_mut().put(def);
+    }
+}
+
+fn check_conditions(def: &TopicDef, table: &TableDef) -> Result<(), Refusal> {
+    let sources = def.sources.iter();
+    let of_table = sources.filter(|source| source.table == table.number);
+    for condition in of_table.filter_map(|source| source.condition.as_deref()) {
+        bind_condition(condition, table).map_err(|error| TopicRejection::UnfitCondition {
+            topic: def.id.to_string(),
+            reason: error.to_string(),
+        })?;
+    }
+    Ok(())
+}
+
+/// The data group's part.
+impl Applier {
+    pub(super) fn apply_topic(
+        &mut self,
+        batch: &mut Batch,
+        number: TopicNumber,
+        command: TopicCommand,
+    ) -> Result<Applied, Refusal> {
+        let known = self.taps.topic(number).map(Arc::clone);
+        let def = known.ok_or(Rejection::Stale);
+        match command {
+            TopicCommand::Define(def) => self.define_topic(batch, *def),
+            TopicCommand::Forget => {
+                topic::forget(batch, number)?;
+                topic::COPIES.delete(batch, &(GroupId::LOCAL, number));
+                self.taps.forget(number, &self.schemas);
+            }
+            TopicCommand::Clear => topic::clear(batch, &*def?)?,
+            // Not durable: what comes back after a power cut is expired again.
+            TopicCommand::Expire { before } => {
+                self.effects.topics.insert(number);
+                return expire(batch, &*def?, before);
+            }
+            TopicCommand::Join {
+                group,
+                partitions,
+                start,
+                at,
+            } => {
+                let def = def?;
+                for index in partitions {
+                    join(batch, partition_of(&def, index)?, &group, start, at)?;
+                }
+            }
+            TopicCommand::Acknowledge {
+                group,
+                partition,
+                messages,
+                at,
+            } => {
+                let partition = partition_of(&*def?, partition)?;
+                let position = join(batch, partition, &group, Start::Earliest, at)?;
+                acknowledge(batch, position, &messages)?;
+            }
+            TopicCommand::DropGroup { group } => drop_group(batch, &*def?, &group)?,
+        }
+        self.effects.topics.insert(number);
+        self.durable = true;
+        Ok(Applied::Done)
+    }
+
+    fn define_topic(&mut self, batch: &mut Batch, def: TopicDef) {
+        topic::COPIES.put(batch, &(GroupId::LOCAL, def.number), &def);
+        self.taps.define(def, &self.schemas);
+    }
+
+    /// With a table that the data group forgets.
+    pub(super) fn forget_sources(&mut self, batch: &mut Batch, table: TableNumber) {
+        let topics = self.taps.topics();
+        for def in Vec::from_iter(topics.filter_map(|def| def.without_table(table))) {
+            self.define_topic(batch, def);
+        }
+    }
+
+    pub(super) fn purge_messages_of(
+        &mut self,
+        batch: &mut Batch,
+        user: &UserId,
+    ) -> Result<(), Refusal> {
+        for def in self.taps.topics() {
+            topic::purge_user(batch, def, user)?;
+            self.effects.topics.insert(def.number);
+        }
+        Ok(())
+    }
+}
+
+/// The partition of that index, if the topic has it.
+pub(crate) fn partition_of(def: &TopicDef, index: u16) -> Result<Partition, TopicRejection> {
+    if index < def.partitions {
+        Ok(def.partition(index))
+    } else {
+        Err(TopicRejection::NoSuchPartition {
+            partition: index,
+            partitions: def.partitions,
+        })
+    }
+}
+
+fn expire(batch: &mut Batch, def: &TopicDef, before: Timestamp) -> Result<Applied, Refusal> {
+    let mut removed = 0;
+    for partition in def.all_partitions() {
+        while removed < hot::PURGE_KEYS_MAX {
+            match topic::expire(batch, partition, before, hot::PURGE_KEYS_MAX - removed)? {
+                0 => break,
+                count => removed += count,
+            }
+        }
+    }
+    Ok(purged(removed))
+}
+
+fn join(
+    batch: &mut Batch,
+    partition: Partition,
+    group: &GroupName,
+    start: Start,
+    at: Timestamp,
+) -> Result<Position, Refusal> {
+    if let Some(position) = progress::position(batch, partition, group)? {
+        return Ok(position);
+    }
+    if progress::positions(batch, partition)?.len() >= TopicDef::GROUPS_MAX {
+        return Err(TopicRejection::TooManyGroups.into());
+    }
+    let end = topic::extent(batch, partition)?.end;
+    let offset = match start {
+        Start::Latest => end,
+        Start::Earliest => 0,
+        Start::Offset(offset) if offset <= end => offset,
+        Start::Offset(offset) => return Err(TopicRejection::NoSuchOffset { offset, end }.into()),
+    };
+    Ok(Position::begin(
+        batch,
+        (partition, group.clone()),
+        offset,
+        at,
+    )?)
+}
+
+fn acknowledge(
+    batch: &mut Batch,
+    mut position: Position,
+    messages: &Acknowledged,
+) -> Result<(), Refusal> {
+    let end = topic::extent(batch, position.partition)?.end;
+    let highest = match messages {
+        Acknowledged::UpTo(offset) => Some(offset),
+        Acknowledged::Offsets(offsets) => offsets.iter().max(),
+    };
+    if let Some(&offset) = highest.filter(|offset| **offset >= end) {
+        return Err(TopicRejection::NoSuchOffset { offset, end }.into());
+    }
+    match messages {
+        Acknowledged::UpTo(offset) => position.acknowledge_below(batch, offset + 1)?,
+        Acknowledged::Offsets(offsets) => position.acknowledge(batch, offsets)?,
+    }
+    Ok(())
+}
+
+fn drop_group(batch: &mut Batch, def: &TopicDef, group: &GroupName) -> Result<(), Refusal> {
+    let mut outcome = Err(missing(group).into());
+    for partition in def.all_partitions() {
+        if let Some(position) = progress::position(batch, partition, group)? {
+            position.forget(batch)?;
+            outcome = Ok(());
+        }
+    }
+    outcome
+}

@@ -1,0 +1,202 @@
+//! Topics as calls: their definitions, what workers report, and how far their groups are.
+//!
+//! ```text
+//! apply ─ one commit: rows, messages ─> store <─ acknowledgements ─ apply
+//!   │                                     │                           ^
+//!   └─ wakes ─> consume ─> Lanes: whose turn is it? ─> worker ─ ACK ──┘
+//! ```
+//!
+//! The store alone says which messages there are and which are acknowledged. Who has which is known in memory only
+//! ([`lanes`]), so a start gives out again whatever is not acknowledged. Nothing here has a thread or a timer: a consumer that
+//! waits does the work when it is woken.
+
+mod consume;
+mod dispatch;
+mod lanes;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kalam_model::topic::{GroupName, TopicCommand, TopicDef};
+use kalam_model::{Applied, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
+use kalam_store::topic::{self, progress};
+use tokio::time::Instant;
+
+pub use consume::{Consumed, Delivery};
+pub(crate) use dispatch::Dispatch;
+pub use dispatch::Worker;
+pub use kalam_sql::topic::{Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, WAIT_SECONDS_MAX};
+
+use crate::Engine;
+use crate::apply::partition_of;
+use crate::ddl::{done, unexpected};
+use crate::error::Error;
+
+/// How many messages a topic has, and how far its groups are.
+#[derive(Clone, Debug, Default)]
+pub struct TopicStatus {
+    pub messages: u64,
+    pub groups: BTreeMap<GroupName, GroupStatus>,
+}
+
+/// Of all partitions together.
+#[derive(Clone, Debug, Default)]
+pub struct GroupStatus {
+    /// Messages that are not acknowledged.
+    pub lag: u64,
+    /// When the oldest of them was written.
+    pub oldest_at: Option<Timestamp>,
+    pub in_flight: usize,
+    pub missed: u64,
+    /// The lowest offset that is not acknowledged, of each partition in which the group has begun.
+    pub positions: BTreeMap<u16, u64>,
+}
+
+impl Engine {
+    /// The topic of that name.
+    pub fn topic(&self, id: &TableId) -> Result<Arc<TopicDef>, Error> {
+        let topic = self.catalog().topics().get(id).cloned();
+        topic.ok_or_else(|| not_found(id))
+    }
+
+    /// `def.revision` is 1 for a new topic, which gets its number here. Else it is one more than that of the definition which
+    /// it was made from; if another statement was faster: `Conflict`.
+    pub async fn put_topic(&self, def: TopicDef) -> Result<(), Error> {
+        let namespace = def.id.namespace.clone();
+        let topic = Box::new(def);
+        match self.meta(MetaCommand::PutTopic { topic }).await? {
+            Applied::Topic(_) => Ok(()),
+            Applied::Rejected(Rejection::Missing { .. }) => {
+                Err(Error::NamespaceNotFound(namespace))
+            }
+            Applied::Rejected(Rejection::Exists { name }) => Err(Error::Exists {
+                kind: "topic",
+                name,
+            }),
+            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            Applied::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            other => Err(unexpected(other)),
+        }
+    }
+
+    /// Removes the topic with its messages and groups.
+    pub async fn drop_topic(&self, def: &TopicDef) -> Result<(), Error> {
+        let (id, number) = (def.id.clone(), def.number);
+        match self.meta(MetaCommand::DropTopic { id, number }).await? {
+            Applied::Rejected(Rejection::Missing { .. }) => Err(not_found(&def.id)),
+            other => done(other),
+        }
+    }
+
+    pub async fn clear_topic(&self, def: &TopicDef) -> Result<(), Error> {
+        self.topic_command(def, TopicCommand::Clear).await
+    }
+
+    /// Removes what has expired by this definition, without waiting for the job that does.
+    pub async fn expire_messages(&self, def: &TopicDef) -> Result<(), Error> {
+        let before = def.kept_from(Timestamp::now());
+        let command = Command::Topic {
+            topic: def.number,
+            command: TopicCommand::Expire { before },
+        };
+        while self.propose(GroupId::LOCAL, command.clone()).await? == Applied::Unfinished {}
+        Ok(())
+    }
+
+    pub async fn drop_group(&self, def: &TopicDef, group: &GroupName) -> Result<(), Error> {
+        let command = TopicCommand::DropGroup {
+            group: group.clone(),
+        };
+        self.topic_command(def, command).await?;
+        self.published.topics.desk(def.number).forget(group);
+        Ok(())
+    }
+
+    /// Takes ACK, NACK or KEEP of a worker; `None` is the one that all HTTP requests are. Says how many of the messages of a
+    /// NACK or KEEP the worker had.
+    pub async fn report(
+        &self,
+        def: &TopicDef,
+        (group, partition): (&GroupName, u16),
+        worker: Option<&Worker>,
+        report: &Report,
+    ) -> Result<usize, Error> {
+        partition_of(def, partition)?;
+        if let Report::Ack(messages) = report {
+            let command = TopicCommand::Acknowledge {
+                group: group.clone(),
+                partition,
+                messages: messages.clone(),
+                at: Timestamp::now(),
+            };
+            self.topic_command(def, command).await?;
+        }
+        let (holder, now) = (Worker::holder(worker), Instant::now());
+        let after = |seconds: &u32| now + Duration::from_secs(u64::from(*seconds));
+        let desk = self.published.topics.desk(def.number);
+        let had = desk.change(group, partition, |lanes| {
+            lanes.time_out(now);
+            match report {
+                Report::Ack(messages) => {
+                    lanes.acknowledged(holder, messages);
+                    0
+                }
+                Report::Nack {
+                    offsets,
+                    delay_seconds,
+                } => lanes.give_back(holder, offsets, after(delay_seconds)),
+                Report::Keep { offsets, seconds } => lanes.keep(holder, offsets, after(seconds)),
+            }
+        });
+        Ok(had.unwrap_or(0))
+    }
+
+    pub fn topic_status(&self, def: &TopicDef) -> Result<TopicStatus, Error> {
+        let (snapshot, desk) = (self.snapshot(), self.published.topics.desk(def.number));
+        let mut status = TopicStatus::default();
+        for partition in def.all_partitions() {
+            let extent = topic::extent(&snapshot, partition)?;
+            status.messages += extent.messages;
+            for position in progress::positions(&snapshot, partition)? {
+                let oldest = topic::heads(&snapshot, partition, position.next, 1)?.pop();
+                let in_flight = desk.in_flight(&position.group, partition.index);
+                let group = status.groups.entry(position.group).or_default();
+                // A group that began after a purge does not know which offsets ahead of it are empty.
+                group.lag += (extent.end - position.next - position.ahead).min(extent.messages);
+                let times = [group.oldest_at, oldest.map(|head| head.at)];
+                group.oldest_at = times.into_iter().flatten().min();
+                group.in_flight += in_flight;
+                group.missed += position.missed;
+                group.positions.insert(partition.index, position.next);
+            }
+        }
+        Ok(status)
+    }
+
+    /// Has consumers answered with what there is, from now on: a server that stops waits for its statements.
+    pub fn end_waits_for_messages(&self) {
+        self.published.topics.end_waits();
+    }
+
+    async fn topic_command(&self, def: &TopicDef, command: TopicCommand) -> Result<(), Error> {
+        let topic = def.number;
+        let command = Command::Topic { topic, command };
+        match self.propose(GroupId::LOCAL, command).await? {
+            Applied::Rejected(Rejection::Stale) => Err(not_found(&def.id)),
+            Applied::Rejected(Rejection::Missing { name }) => Err(Error::NotFound {
+                kind: "group",
+                name,
+            }),
+            Applied::Rejected(Rejection::Topic(rejection)) => Err(rejection.into()),
+            other => done(other),
+        }
+    }
+}
+
+fn not_found(id: &TableId) -> Error {
+    Error::NotFound {
+        kind: "topic",
+        name: id.to_string(),
+    }
+}

@@ -1,0 +1,326 @@
+//! CONSUME: looks at the store, and again whenever the topic has changed, until there are messages or the time is over.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kalam_model::topic::{GroupName, Message, Partition, Start, TopicCommand, TopicDef};
+use kalam_model::{Action, Caller, Timestamp};
+use kalam_sql::topic::{Consume, KEEP_SECONDS_DEFAULT};
+use kalam_store::Snapshot;
+use kalam_store::topic;
+use kalam_store::topic::progress::{self, Position};
+use tokio::time::Instant;
+
+use super::dispatch::{Desk, Worker};
+use super::lanes::{Holder, Lanes};
+use super::not_found;
+use crate::Engine;
+use crate::apply::partition_of;
+use crate::error::Error;
+
+/// An answer takes no further message once it has so many bytes.
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// Heads that are read at once.
+const PAGE_MESSAGES: usize = 256;
+
+/// Pages, and messages that turn out to be gone, after which one look lets other tasks have their turn.
+const LOOK_STEPS_MAX: usize = 16;
+
+/// A message on its way to a consumer.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    pub partition: u16,
+    pub message: Message,
+    /// How often the group has got it in this run, this time included.
+    pub attempt: u32,
+}
+
+/// The answer of a CONSUME.
+#[derive(Clone, Debug, Default)]
+pub struct Consumed {
+    pub deliveries: Vec<Delivery>,
+    /// Of a single partition: after the last message of the answer, or without one after all that were looked at.
+    pub next_offset: u64,
+    /// Whether more could have been given.
+    pub has_more: bool,
+}
+
+/// One look at the partitions of a CONSUME.
+struct Look<'a> {
+    consume: &'a Consume,
+    snapshot: Snapshot,
+    /// Older messages have expired, whether they are removed yet or not.
+    kept_from: Timestamp,
+    now: Instant,
+    consumed: Consumed,
+    bytes: usize,
+    steps: usize,
+    /// When a message that is taken comes again.
+    due_at: Option<Instant>,
+    /// Partitions in which the group has not begun.
+    unjoined: Vec<u16>,
+}
+
+impl Engine {
+    /// Gives messages to a worker, or without a group to a reader. `None` is the worker that all HTTP requests are. Dropping the
+    /// future takes no message.
+    pub async fn consume(
+        &self,
+        def: &TopicDef,
+        caller: &Caller,
+        worker: Option<&Worker>,
+        consume: &Consume,
+    ) -> Result<Consumed, Error> {
+        let deadline = Instant::now() + Duration::from_secs(u64::from(consume.wait_seconds));
+        let (dispatch, holder) = (&self.published.topics, Worker::holder(worker));
+        let desk = dispatch.desk(def.number);
+        let partitions = partitions(def, consume, &desk)?;
+        let mut cursors = BTreeMap::new();
+        let mut _permit = None;
+        if let Some(worker) = worker {
+            worker.come_to(def.number, &desk);
+            _permit = (consume.wait_seconds > 0)
+                .then(|| worker.begin_wait())
+                .transpose()?;
+        }
+        loop {
+            // Before the look, so that no change falls between it and the wait.
+            let mut changed = pin!(desk.changed.notified());
+            changed.as_mut().enable();
+            let look = match &consume.group {
+                Some(group) => {
+                    // The snapshot is taken under the lock: lanes never know of more acknowledgements than it has.
+                    let mut lanes = desk.lanes.lock();
+                    let look = self.look(def, caller, consume)?;
+                    look.take(&partitions, (group, holder), &mut lanes)?
+                }
+                None => self
+                    .look(def, caller, consume)?
+                    .read(&partitions, &mut cursors)?,
+            };
+            let (unjoined, due_at, steps) = (look.unjoined, look.due_at, look.steps);
+            drop(look.snapshot);
+            if !look.consumed.deliveries.is_empty() {
+                return Ok(look.consumed);
+            } else if let (Some(group), [_, ..]) = (&consume.group, &unjoined[..]) {
+                self.join(def, group, unjoined, consume.start).await?;
+            } else if steps >= LOOK_STEPS_MAX {
+                tokio::task::yield_now().await;
+            } else if Instant::now() >= deadline || dispatch.waits_have_ended() {
+                return Ok(look.consumed);
+            } else {
+                let until = due_at.map_or(deadline, |due_at| due_at.min(deadline));
+                let _ = tokio::time::timeout_at(until, changed).await;
+            }
+        }
+    }
+
+    /// The topic may have been dropped while the consumer waited, and the account may have lost its right.
+    fn look<'a>(
+        &self,
+        def: &TopicDef,
+        caller: &Caller,
+        consume: &'a Consume,
+    ) -> Result<Look<'a>, Error> {
+        let current = self.topic(&def.id)?;
+        if current.number != def.number {
+            return Err(not_found(&def.id));
+        }
+        let account = self.users().active(&caller.user)?;
+        if !account.is_some_and(|user| Caller::new(user.id.clone(), user.role).may(Action::Consume))
+        {
+            return Err(Error::MayNotConsume);
+        }
+        Ok(Look {
+            consume,
+            snapshot: self.snapshot(),
+            kept_from: current.kept_from(Timestamp::now()),
+            now: Instant::now(),
+            consumed: Consumed::default(),
+            bytes: 0,
+            steps: 0,
+            due_at: None,
+            unjoined: Vec::new(),
+        })
+    }
+
+    async fn join(
+        &self,
+        def: &TopicDef,
+        group: &GroupName,
+        partitions: Vec<u16>,
+        start: Start,
+    ) -> Result<(), Error> {
+        let command = TopicCommand::Join {
+            group: group.clone(),
+            partitions,
+            start,
+            at: Timestamp::now(),
+        };
+        self.topic_command(def, command).await
+    }
+}
+
+/// In the order in which they are looked at: a busy one does not keep the others waiting.
+fn partitions(def: &TopicDef, consume: &Consume, desk: &Desk) -> Result<Vec<Partition>, Error> {
+    if let Some(index) = consume.partition {
+        return Ok(vec![partition_of(def, index)?]);
+    }
+    let mut all = Vec::from_iter(def.all_partitions());
+    let turn = desk.turns.fetch_add(1, Ordering::Relaxed) % all.len();
+    all.rotate_left(turn);
+    Ok(all)
+}
+
+impl Look<'_> {
+    /// For a reader without a group. `cursors` are where earlier looks have ended.
+    fn read(
+        mut self,
+        partitions: &[Partition],
+        cursors: &mut BTreeMap<Partition, u64>,
+    ) -> Result<Self, Error> {
+        for &partition in partitions {
+            let extent = topic::extent(&self.snapshot, partition)?;
+            let cursor = cursors
+                .entry(partition)
+                .or_insert(match self.consume.start {
+                    Start::Latest => extent.end,
+                    Start::Earliest => 0,
+                    Start::Offset(offset) => offset,
+                });
+            *cursor = extent.first.max(*cursor);
+            while *cursor < extent.end && !self.is_full() && self.steps < LOOK_STEPS_MAX {
+                let wanted = self.consume.limit - self.consumed.deliveries.len();
+                let page = topic::messages(&self.snapshot, partition, *cursor, wanted)?;
+                *cursor = page.last().map_or(extent.end, |last| last.offset + 1);
+                let before = self.consumed.deliveries.len();
+                for message in page {
+                    if message.at >= self.kept_from {
+                        self.give(partition, message, 1);
+                    }
+                }
+                self.steps += usize::from(self.consumed.deliveries.len() == before);
+            }
+            self.consumed.next_offset = *cursor;
+            self.consumed.has_more |= *cursor < extent.end;
+        }
+        Ok(self)
+    }
+
+    /// For a worker of a group. Takes nothing unless the group has begun in all of the partitions.
+    fn take(
+        mut self,
+        partitions: &[Partition],
+        (group, holder): (&GroupName, Holder),
+        all_lanes: &mut BTreeMap<(GroupName, u16), Lanes>,
+    ) -> Result<Self, Error> {
+        let mut positions = Vec::with_capacity(partitions.len());
+        for &partition in partitions {
+            match progress::position(&self.snapshot, partition, group)? {
+                Some(position) => positions.push(position),
+                None => self.unjoined.push(partition.index),
+            }
+        }
+        if !self.unjoined.is_empty() {
+            return Ok(self);
+        }
+        for position in &positions {
+            let new = || Lanes::new(position.joined_at);
+            let key = (group.clone(), position.partition.index);
+            let lanes = all_lanes.entry(key).or_insert_with(new);
+            if lanes.joined_at != position.joined_at {
+                *lanes = new();
+            }
+            lanes.time_out(self.now);
+            // Not as this worker: it may still be at work on a message that somebody else has acknowledged.
+            lanes.close_below(position.next, Holder::Http);
+            lanes.unread = lanes.unread.max(position.next);
+            self.take_from(position, lanes, holder)?;
+            self.due_at = [self.due_at, lanes.due_at()].into_iter().flatten().min();
+        }
+        Ok(self)
+    }
+
+    fn take_from(
+        &mut self,
+        position: &Position,
+        lanes: &mut Lanes,
+        holder: Holder,
+    ) -> Result<(), Error> {
+        let partition = position.partition;
+        let end = topic::extent(&self.snapshot, partition)?.end;
+        let also_of = (!self.consume.is_one_per_user).then_some(holder);
+        let until = self.now + Duration::from_secs(u64::from(KEEP_SECONDS_DEFAULT));
+        let mut from = 0;
+        loop {
+            let next = lanes.next(from, also_of);
+            if next.is_none() && (lanes.unread >= end || lanes.room() == 0) {
+                break;
+            }
+            if self.is_full() || self.steps >= LOOK_STEPS_MAX {
+                self.consumed.has_more = true;
+                break;
+            }
+            let Some(offset) = next else {
+                from = lanes.unread;
+                self.read_on(position, lanes, end)?;
+                continue;
+            };
+            from = offset + 1;
+            if let Some(message) = self.open_message(position, offset)? {
+                let attempt = lanes.take(offset, holder, until);
+                self.give(partition, message, attempt);
+            } else {
+                lanes.close(offset);
+                self.steps += 1;
+            }
+        }
+        let last = self.consumed.deliveries.last();
+        self.consumed.next_offset = last.map_or(lanes.unread, |last| last.message.offset + 1);
+        Ok(())
+    }
+
+    /// Opens the messages of the next page.
+    fn read_on(&mut self, position: &Position, lanes: &mut Lanes, end: u64) -> Result<(), Error> {
+        let limit = lanes.room().min(PAGE_MESSAGES);
+        let page = topic::heads(&self.snapshot, position.partition, lanes.unread, limit)?;
+        if page.is_empty() {
+            lanes.unread = end;
+        }
+        for head in page {
+            if head.at >= self.kept_from
+                && !position.has_acknowledged(&self.snapshot, head.offset)?
+            {
+                lanes.open(head.offset, head.user);
+            }
+            lanes.unread = head.offset + 1;
+        }
+        self.steps += 1;
+        Ok(())
+    }
+
+    /// The message, unless it has been acknowledged, has expired or is gone since it was opened.
+    fn open_message(&self, position: &Position, offset: u64) -> Result<Option<Message>, Error> {
+        if position.has_acknowledged(&self.snapshot, offset)? {
+            return Ok(None);
+        }
+        let message = topic::message(&self.snapshot, position.partition, offset)?;
+        Ok(message.filter(|message| message.at >= self.kept_from))
+    }
+
+    fn is_full(&self) -> bool {
+        self.consumed.deliveries.len() >= self.consume.limit || self.bytes >= ANSWER_BYTES_MAX
+    }
+
+    fn give(&mut self, partition: Partition, message: Message, attempt: u32) {
+        self.bytes += message.bytes();
+        self.consumed.deliveries.push(Delivery {
+            partition: partition.index,
+            message,
+            attempt,
+        });
+    }
+}

@@ -1,0 +1,142 @@
+//! What is in memory of the topics that have consumers: who waits, and who has which message.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+
+use kalam_model::topic::{GroupName, TopicNumber};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore, SemaphorePermit};
+use tokio::time::Instant;
+
+use super::lanes::{Holder, Lanes};
+use crate::catalog::Catalog;
+use crate::error::Error;
+
+/// CONSUMEs of one socket that wait at a time: well below the statements that it runs at once, so that others find room.
+const WAITS_MAX: usize = 64;
+
+/// The desks of all topics.
+#[derive(Default)]
+pub(crate) struct Dispatch {
+    desks: Mutex<BTreeMap<TopicNumber, Arc<Desk>>>,
+    waits_have_ended: AtomicBool,
+    /// The number of the last worker.
+    workers: AtomicU64,
+}
+
+/// Where the consumers of one topic meet.
+#[derive(Default)]
+pub(super) struct Desk {
+    /// Rings whenever somebody may get a message that they could not get before.
+    pub(super) changed: Notify,
+    /// By group and partition. The writer never takes this lock, so messages may be read under it.
+    pub(super) lanes: Mutex<BTreeMap<(GroupName, u16), Lanes>>,
+    /// Counts the CONSUMEs, which begin with another partition each.
+    pub(super) turns: AtomicUsize,
+}
+
+impl Dispatch {
+    pub(super) fn desk(&self, topic: TopicNumber) -> Arc<Desk> {
+        Arc::clone(self.desks.lock().entry(topic).or_default())
+    }
+
+    /// After a commit that has changed these topics.
+    pub(crate) fn wake(&self, topics: &BTreeSet<TopicNumber>) {
+        for topic in topics {
+            if let Some(desk) = self.desks.lock().get(topic) {
+                desk.changed.notify_waiters();
+            }
+        }
+    }
+
+    /// Forgets the topics that were dropped. After [`wake`](Self::wake), by which their consumers learn of it.
+    pub(crate) fn retain(&self, catalog: &Catalog) {
+        let mut desks = self.desks.lock();
+        if !desks.is_empty() {
+            let topics = BTreeSet::from_iter(catalog.topics().all().map(|def| def.number));
+            desks.retain(|topic, _| topics.contains(topic));
+        }
+    }
+
+    pub(super) fn end_waits(&self) {
+        self.waits_have_ended.store(true, Ordering::SeqCst);
+        for desk in self.desks.lock().values() {
+            desk.changed.notify_waiters();
+        }
+    }
+
+    pub(super) fn waits_have_ended(&self) -> bool {
+        self.waits_have_ended.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn new_worker(&self) -> Worker {
+        Worker {
+            number: self.workers.fetch_add(1, Ordering::Relaxed),
+            desks: Mutex::default(),
+            waits: Semaphore::new(WAITS_MAX),
+        }
+    }
+}
+
+impl Desk {
+    /// Changes the lanes of a group in a partition, if it has any, and wakes who waits.
+    pub(super) fn change<T>(
+        &self,
+        group: &GroupName,
+        partition: u16,
+        change: impl FnOnce(&mut Lanes) -> T,
+    ) -> Option<T> {
+        let key = (group.clone(), partition);
+        let outcome = self.lanes.lock().get_mut(&key).map(change);
+        self.changed.notify_waiters();
+        outcome
+    }
+
+    pub(super) fn in_flight(&self, group: &GroupName, partition: u16) -> usize {
+        let lanes = self.lanes.lock();
+        let lanes = lanes.get(&(group.clone(), partition));
+        lanes.map_or(0, |lanes| lanes.in_flight(Instant::now()))
+    }
+
+    pub(super) fn forget(&self, group: &GroupName) {
+        self.lanes.lock().retain(|(name, _), _| name != group);
+    }
+}
+
+/// A socket as a consumer. What it has taken goes to others when it is dropped.
+pub struct Worker {
+    number: u64,
+    /// Where it may have messages.
+    desks: Mutex<BTreeMap<TopicNumber, Arc<Desk>>>,
+    waits: Semaphore,
+}
+
+impl Worker {
+    /// `None` is the worker that all HTTP requests are.
+    pub(super) fn holder(worker: Option<&Self>) -> Holder {
+        worker.map_or(Holder::Http, |worker| Holder::Socket(worker.number))
+    }
+
+    /// Before it takes messages there.
+    pub(super) fn come_to(&self, topic: TopicNumber, desk: &Arc<Desk>) {
+        self.desks.lock().insert(topic, Arc::clone(desk));
+    }
+
+    /// To be held by a CONSUME that waits.
+    pub(super) fn begin_wait(&self) -> Result<SemaphorePermit<'_>, Error> {
+        let permit = self.waits.try_acquire();
+        permit.map_err(|_| Error::TooManyWaits { max: WAITS_MAX })
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        for desk in self.desks.get_mut().values() {
+            for lanes in desk.lanes.lock().values_mut() {
+                lanes.leave(Holder::Socket(self.number));
+            }
+            desk.changed.notify_waiters();
+        }
+    }
+}

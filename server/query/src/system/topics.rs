@@ -1,0 +1,97 @@
+//! `system.topics`: each topic with each of its groups. SHOW TOPICS has its first columns.
+
+use kalam_engine::topics::GroupStatus;
+use kalam_engine::{Catalog, Engine};
+use kalam_link_core::{DataType, Value};
+use kalam_model::topic::{TopicDef, TopicSource};
+use serde_json::{Value as Json, json};
+
+use super::{Rows, SYSTEM, ServerTable, count, natural, number, optional_time, text, time};
+use crate::error::Error;
+use crate::names::World;
+
+const COLUMNS: &[(&str, DataType)] = &[
+    ("topic_id", DataType::Text),
+    ("partitions", DataType::BigInt),
+    ("retention_hours", DataType::BigInt),
+    ("sources", DataType::Json),
+    ("messages", DataType::BigInt),
+    ("created_at", DataType::DateTime),
+    ("group_id", DataType::Text),
+    ("lag", DataType::BigInt),
+    ("oldest_at", DataType::DateTime),
+    ("in_flight", DataType::BigInt),
+    ("missed", DataType::BigInt),
+    ("positions", DataType::Json),
+    ("row_id", DataType::Text),
+];
+
+/// Those before `group_id`.
+pub(crate) const TOPIC_COLUMNS: &[(&str, DataType)] = COLUMNS.split_at(6).0;
+
+pub(super) const TABLE: ServerTable = ServerTable {
+    namespace: SYSTEM,
+    name: "topics",
+    columns: COLUMNS,
+    rows: Rows::All(rows),
+};
+
+/// With the [`TOPIC_COLUMNS`].
+pub(crate) fn rows_of_topics(engine: &Engine, catalog: &Catalog) -> Result<Vec<Vec<Value>>, Error> {
+    let topics = catalog.topics().all();
+    topics
+        .map(|def| Ok(of_topic(catalog, def, engine.topic_status(def)?.messages)))
+        .collect()
+}
+
+fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+    let mut rows = Vec::new();
+    for def in world.catalog.topics().all() {
+        let status = world.engine.topic_status(def)?;
+        let mut topic = of_topic(&world.catalog, def, status.messages);
+        for (name, group) in &status.groups {
+            let mut row = topic.clone();
+            row.push(text(name.as_str()));
+            row.extend(of_group(def, group));
+            row.push(text(format!("{}/{name}", def.id)));
+            rows.push(row);
+        }
+        if status.groups.is_empty() {
+            topic.resize(COLUMNS.len() - 1, Value::Null);
+            topic.push(text(def.id.to_string()));
+            rows.push(topic);
+        }
+    }
+    Ok(rows)
+}
+
+fn of_topic(catalog: &Catalog, def: &TopicDef, messages: u64) -> Vec<Value> {
+    let source = |source: &TopicSource| {
+        let table = catalog.table_by_number(source.table);
+        json!({
+            "table": table.map(|table| table.def.id.to_string()),
+            "op": source.operation.as_str(),
+            "where": source.condition,
+            "payload": source.payload.as_str(),
+        })
+    };
+    vec![
+        text(def.id.to_string()),
+        number(def.partitions),
+        number(def.retention_hours),
+        Value::Json(Json::from_iter(def.sources.iter().map(source)).to_string()),
+        natural(messages),
+        time(def.created_at),
+    ]
+}
+
+fn of_group(def: &TopicDef, group: &GroupStatus) -> [Value; 5] {
+    let positions = (0..def.partitions).map(|index| group.positions.get(&index).copied());
+    [
+        natural(group.lag),
+        optional_time(group.oldest_at),
+        count(group.in_flight),
+        natural(group.missed),
+        Value::Json(Json::from_iter(positions).to_string()),
+    ]
+}

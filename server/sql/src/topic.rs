@@ -1,0 +1,346 @@
+//! The statements about topics: those that make and change them, and those of their consumers.
+
+use std::ops::RangeInclusive;
+
+use kalam_model::TableDef;
+use kalam_model::topic::{Acknowledged, GroupName, Operation, Payload, Start, TopicDef};
+use sqlparser::tokenizer::Token;
+
+use crate::error::Error;
+use crate::input::Input;
+use crate::options::{self, HOURS_MAX};
+use crate::parse::{canonical, check_rereadable, parse_expr};
+use crate::predicate::Predicate;
+use crate::statement::{IfExists, TableRef};
+
+pub const LIMIT_DEFAULT: usize = 100;
+/// Messages of one answer, and offsets of one statement.
+pub const LIMIT_MAX: usize = 10_000;
+pub const WAIT_SECONDS_MAX: u32 = 300;
+/// How long a worker has a message unless it says KEEP.
+pub const KEEP_SECONDS_DEFAULT: u32 = 60;
+/// Of KEEP and of the delay of NACK.
+const HOLD_SECONDS_MAX: u32 = 3_600;
+/// The one writer evaluates a condition for every row.
+const CONDITION_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum TopicStatement {
+    Create {
+        topic: TableRef,
+        if_exists: IfExists,
+        partitions: u16,
+        retention_hours: u32,
+    },
+    Alter {
+        topic: TableRef,
+        change: AlterTopic,
+    },
+    Clear {
+        topic: TableRef,
+    },
+    Drop {
+        topic: TableRef,
+        if_exists: IfExists,
+    },
+    Show,
+    Consume {
+        topic: TableRef,
+        consume: Consume,
+    },
+    /// ACK, NACK and KEEP.
+    Report {
+        topic: TableRef,
+        group: GroupName,
+        partition: u16,
+        report: Report,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum AlterTopic {
+    AddSource {
+        table: TableRef,
+        operation: Operation,
+        /// Text that [`bind_condition`] takes.
+        condition: Option<String>,
+        payload: Payload,
+    },
+    DropSource {
+        table: TableRef,
+        operation: Operation,
+    },
+    SetRetention {
+        hours: u32,
+    },
+    DropGroup {
+        group: GroupName,
+    },
+}
+
+/// What a consumer asks of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Consume {
+    /// Without one, messages are only read.
+    pub group: Option<GroupName>,
+    /// `None` is all of them.
+    pub partition: Option<u16>,
+    pub start: Start,
+    pub limit: usize,
+    pub is_one_per_user: bool,
+    pub wait_seconds: u32,
+}
+
+/// What a worker says about messages that it has taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Report {
+    Ack(Acknowledged),
+    Nack {
+        offsets: Vec<u64>,
+        delay_seconds: u32,
+    },
+    Keep {
+        offsets: Vec<u64>,
+        seconds: u32,
+    },
+}
+
+/// The condition of a source, for rows of this version of its table.
+pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Error> {
+    Predicate::of_row_alone(&parse_expr(condition)?, table).map_err(|error| match error {
+        Error::NotSimple(shown) => Error::invalid(format!(
+            "{shown} cannot be evaluated in the WHERE of a source"
+        )),
+        other => other,
+    })
+}
+
+/// `None`, and nothing is read, if the statement is of another kind.
+pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<TopicStatement>, Error> {
+    Ok(Some(if input.eat("CREATE TOPIC") {
+        create(input)?
+    } else if input.eat("ALTER TOPIC") {
+        TopicStatement::Alter {
+            topic: topic(input)?,
+            change: change(input)?,
+        }
+    } else if input.eat("CLEAR TOPIC") {
+        TopicStatement::Clear {
+            topic: topic(input)?,
+        }
+    } else if input.eat("DROP TOPIC") {
+        TopicStatement::Drop {
+            if_exists: input.if_exists(),
+            topic: topic(input)?,
+        }
+    } else if input.eat("SHOW TOPICS") {
+        TopicStatement::Show
+    } else if input.eat("CONSUME") {
+        input.expect("FROM")?;
+        TopicStatement::Consume {
+            topic: topic(input)?,
+            consume: consume(input)?,
+        }
+    } else if input.eat("ACK") {
+        reported(input, ack)?
+    } else if input.eat("NACK") {
+        reported(input, nack)?
+    } else if input.eat("KEEP") {
+        reported(input, keep)?
+    } else {
+        return Ok(None);
+    }))
+}
+
+fn create(input: &mut Input<'_>) -> Result<TopicStatement, Error> {
+    Ok(TopicStatement::Create {
+        if_exists: input.if_not_exists(),
+        topic: input.new_table("the name of a topic")?,
+        partitions: clause(input, "PARTITIONS", 1..=TopicDef::PARTITIONS_MAX)?.unwrap_or(1),
+        retention_hours: clause(input, "RETENTION_HOURS", 1..=HOURS_MAX)?
+            .unwrap_or(TopicDef::RETENTION_HOURS_DEFAULT),
+    })
+}
+
+fn change(input: &mut Input<'_>) -> Result<AlterTopic, Error> {
+    if input.eat("ADD SOURCE") {
+        Ok(AlterTopic::AddSource {
+            table: input.table("the name of a table")?,
+            operation: operation(input)?,
+            condition: input.eat("WHERE").then(|| condition(input)).transpose()?,
+            payload: if input.eat("WITH") {
+                options::source_payload(input)?
+            } else {
+                Payload::default()
+            },
+        })
+    } else if input.eat("DROP SOURCE") {
+        Ok(AlterTopic::DropSource {
+            table: input.table("the name of a table")?,
+            operation: operation(input)?,
+        })
+    } else if input.eat("SET RETENTION_HOURS") {
+        let hours = number(input, "RETENTION_HOURS", 1..=HOURS_MAX)?;
+        Ok(AlterTopic::SetRetention { hours })
+    } else if input.eat("DROP GROUP") {
+        Ok(AlterTopic::DropGroup {
+            group: group(input)?,
+        })
+    } else {
+        Err(input.expected("ADD SOURCE, DROP SOURCE, SET RETENTION_HOURS or DROP GROUP"))
+    }
+}
+
+fn operation(input: &mut Input<'_>) -> Result<Operation, Error> {
+    input.expect("ON")?;
+    let found = [Operation::Insert, Operation::Update, Operation::Delete]
+        .into_iter()
+        .find(|operation| input.eat(operation.as_str()));
+    found.ok_or_else(|| input.expected("INSERT, UPDATE or DELETE"))
+}
+
+fn condition(input: &mut Input<'_>) -> Result<String, Error> {
+    let mut expr = input.expr()?;
+    crate::query::check_expr(&mut expr)?;
+    check_rereadable(&expr)?;
+    let text = canonical(&expr);
+    if text.len() > CONDITION_BYTES_MAX {
+        return Err(Error::TooMany {
+            what: "bytes in the WHERE of a source",
+            max: CONDITION_BYTES_MAX,
+        });
+    }
+    Ok(text)
+}
+
+fn consume(input: &mut Input<'_>) -> Result<Consume, Error> {
+    let consume = Consume {
+        group: input.eat("GROUP").then(|| group(input)).transpose()?,
+        partition: partition(input)?,
+        start: start(input)?,
+        limit: clause(input, "LIMIT", 1..=LIMIT_MAX)?.unwrap_or(LIMIT_DEFAULT),
+        is_one_per_user: input.eat("ONE PER USER"),
+        wait_seconds: clause(input, "WAIT", 0..=WAIT_SECONDS_MAX)?.unwrap_or(0),
+    };
+    if consume.is_one_per_user && consume.group.is_none() {
+        return Err(Error::invalid("ONE PER USER needs a GROUP"));
+    }
+    Ok(consume)
+}
+
+fn start(input: &mut Input<'_>) -> Result<Start, Error> {
+    if !input.eat("FROM") || input.eat("LATEST") {
+        Ok(Start::Latest)
+    } else if input.eat("EARLIEST") {
+        Ok(Start::Earliest)
+    } else if matches!(input.token(), Token::Number(..)) {
+        offset(input).map(Start::Offset)
+    } else {
+        Err(input.expected("LATEST, EARLIEST or an offset"))
+    }
+}
+
+/// What ACK, NACK and KEEP begin with, and then the rest.
+fn reported(
+    input: &mut Input<'_>,
+    rest: fn(&mut Input<'_>) -> Result<Report, Error>,
+) -> Result<TopicStatement, Error> {
+    let topic = topic(input)?;
+    input.expect("GROUP")?;
+    Ok(TopicStatement::Report {
+        topic,
+        group: group(input)?,
+        partition: partition(input)?.unwrap_or(0),
+        report: rest(input)?,
+    })
+}
+
+fn ack(input: &mut Input<'_>) -> Result<Report, Error> {
+    Ok(Report::Ack(if input.eat("UPTO OFFSET") {
+        Acknowledged::UpTo(offset(input)?)
+    } else if input.is("OFFSETS") {
+        Acknowledged::Offsets(offsets(input)?)
+    } else {
+        return Err(input.expected("UPTO OFFSET or OFFSETS"));
+    }))
+}
+
+fn nack(input: &mut Input<'_>) -> Result<Report, Error> {
+    Ok(Report::Nack {
+        offsets: offsets(input)?,
+        delay_seconds: clause(input, "DELAY", 0..=HOLD_SECONDS_MAX)?.unwrap_or(0),
+    })
+}
+
+fn keep(input: &mut Input<'_>) -> Result<Report, Error> {
+    Ok(Report::Keep {
+        offsets: offsets(input)?,
+        seconds: clause(input, "FOR", 1..=HOLD_SECONDS_MAX)?.unwrap_or(KEEP_SECONDS_DEFAULT),
+    })
+}
+
+/// In rising order, each once.
+fn offsets(input: &mut Input<'_>) -> Result<Vec<u64>, Error> {
+    input.expect("OFFSETS")?;
+    input.expect_token(&Token::LParen)?;
+    let mut offsets = input.comma_separated(offset)?;
+    input.expect_token(&Token::RParen)?;
+    if offsets.len() > LIMIT_MAX {
+        return Err(Error::TooMany {
+            what: "offsets",
+            max: LIMIT_MAX,
+        });
+    }
+    offsets.sort_unstable();
+    offsets.dedup();
+    Ok(offsets)
+}
+
+fn offset(input: &mut Input<'_>) -> Result<u64, Error> {
+    number(input, "an offset", 0..=i64::MAX.unsigned_abs())
+}
+
+fn topic(input: &mut Input<'_>) -> Result<TableRef, Error> {
+    input.table("the name of a topic")
+}
+
+fn group(input: &mut Input<'_>) -> Result<GroupName, Error> {
+    GroupName::new(input.string("the name of a group")?)
+        .map_err(|error| Error::invalid(error.to_string()))
+}
+
+fn partition(input: &mut Input<'_>) -> Result<Option<u16>, Error> {
+    clause(input, "PARTITION", 0..=TopicDef::PARTITIONS_MAX - 1)
+}
+
+/// `word n`, if that word comes next.
+fn clause<N: Whole>(
+    input: &mut Input<'_>,
+    word: &str,
+    allowed: RangeInclusive<N>,
+) -> Result<Option<N>, Error> {
+    let is_there = input.eat(word);
+    is_there.then(|| number(input, word, allowed)).transpose()
+}
+
+fn number<N: Whole>(
+    input: &mut Input<'_>,
+    what: &str,
+    allowed: RangeInclusive<N>,
+) -> Result<N, Error> {
+    let number = match input.token() {
+        Token::Number(digits, false) => digits.parse().ok(),
+        _ => None,
+    };
+    let Some(number) = number.filter(|number| allowed.contains(number)) else {
+        let (low, high) = allowed.into_inner();
+        return Err(input.expected(&format!("a whole number from {low} to {high} for {what}")));
+    };
+    input.parser.advance_token();
+    Ok(number)
+}
+
+/// The types of the numbers in these statements.
+trait Whole: std::str::FromStr + std::fmt::Display + PartialOrd {}
+
+impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Whole for N {}

@@ -1,0 +1,256 @@
+//! `/v1/api/topics/*`: CONSUME and ACK for consumers that speak no SQL.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kalam_engine::Engine;
+use kalam_engine::topics::{Consume, Delivery, LIMIT_DEFAULT, LIMIT_MAX, Report, WAIT_SECONDS_MAX};
+use kalam_link_core::ErrorCode;
+use kalam_model::name::DEFAULT_NAMESPACE;
+use kalam_model::topic::{self, Acknowledged, GroupName, TopicDef};
+use kalam_model::{Action, Caller, Namespace, TableId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::error::{Failure, TopicError, json};
+use super::serve::Peer;
+use super::sql::SqlState;
+use crate::auth::extract::authorization;
+
+/// State of the routes.
+#[derive(Clone)]
+struct TopicsState {
+    engine: Arc<Engine>,
+    /// Credentials, bodies and rates are those of statements.
+    sql: SqlState,
+}
+
+/// What a consumer asks for.
+#[derive(Deserialize, ToSchema)]
+struct ConsumeRequest {
+    /// `namespace.name`.
+    topic_id: String,
+    /// Without one, messages are only read.
+    group_id: Option<String>,
+    /// `Latest` unless given. With a group it counts only the first time.
+    start: Option<Start>,
+    limit: Option<usize>,
+    partition_id: Option<u16>,
+    /// How long to wait for the first message.
+    timeout_seconds: Option<u32>,
+}
+
+/// Where reading begins.
+#[derive(Deserialize, ToSchema)]
+enum Start {
+    Latest,
+    Earliest,
+    Offset(u64),
+}
+
+/// Messages in the order of their offsets.
+#[derive(Serialize, ToSchema)]
+struct ConsumeResponse {
+    messages: Vec<TopicMessage>,
+    next_offset: u64,
+    has_more: bool,
+}
+
+/// One change.
+#[derive(Serialize, ToSchema)]
+struct TopicMessage {
+    topic_id: String,
+    partition_id: u16,
+    offset: u64,
+    /// Base64 of the row as JSON.
+    payload: String,
+    /// The primary key as JSON.
+    key: Option<String>,
+    timestamp_ms: u64,
+    user: String,
+    /// `insert`, `update` or `delete`.
+    op: String,
+}
+
+/// Which messages are done.
+#[derive(Deserialize, ToSchema)]
+struct AckRequest {
+    topic_id: String,
+    group_id: String,
+    partition_id: Option<u16>,
+    /// This one and all before it.
+    upto_offset: u64,
+}
+
+/// The acknowledgement is durable.
+#[derive(Serialize, ToSchema)]
+struct AckResponse {
+    success: bool,
+    acknowledged_offset: u64,
+}
+
+pub(super) fn routes(engine: &Arc<Engine>, sql: &SqlState) -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(consume))
+        .routes(routes!(ack))
+        .with_state(TopicsState {
+            engine: Arc::clone(engine),
+            sql: sql.clone(),
+        })
+}
+
+/// Takes messages of one partition of a topic. Those that are not acknowledged within 60 seconds come again.
+#[utoipa::path(post, path = "/v1/api/topics/consume", tag = "topics",
+    security(("bearer" = []), ("basic" = [])),
+    request_body = ConsumeRequest,
+    responses(
+        (status = 200, body = ConsumeResponse),
+        (status = "4XX", body = TopicError),
+        (status = "5XX", body = TopicError),
+    ),
+)]
+async fn consume(
+    State(state): State<TopicsState>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+) -> Response {
+    answer(state.consume(peer, request).await)
+}
+
+/// Acknowledges the messages of one partition up to an offset.
+#[utoipa::path(post, path = "/v1/api/topics/ack", tag = "topics",
+    security(("bearer" = []), ("basic" = [])),
+    request_body = AckRequest,
+    responses(
+        (status = 200, body = AckResponse),
+        (status = "4XX", body = TopicError),
+        (status = "5XX", body = TopicError),
+    ),
+)]
+async fn ack(
+    State(state): State<TopicsState>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+) -> Response {
+    answer(state.ack(peer, request).await)
+}
+
+fn answer(outcome: Result<impl Serialize, Failure>) -> Response {
+    outcome.map_or_else(Failure::answer_topics, |body| json(StatusCode::OK, &body))
+}
+
+impl TopicsState {
+    async fn consume(&self, peer: Peer, request: Request) -> Result<ConsumeResponse, Failure> {
+        let (caller, asked): (_, ConsumeRequest) = self.admit(peer, request).await?;
+        let def = self.topic(&asked.topic_id)?;
+        let consume = asked.checked()?;
+        let consumed = self.engine.consume(&def, &caller, None, &consume).await;
+        let consumed = consumed.map_err(failure)?;
+        let deliveries = consumed.deliveries.into_iter();
+        Ok(ConsumeResponse {
+            messages: deliveries.map(|delivery| message(&def, delivery)).collect(),
+            next_offset: consumed.next_offset,
+            has_more: consumed.has_more,
+        })
+    }
+
+    async fn ack(&self, peer: Peer, request: Request) -> Result<AckResponse, Failure> {
+        let (_, ack): (_, AckRequest) = self.admit(peer, request).await?;
+        let (def, group) = (self.topic(&ack.topic_id)?, group(ack.group_id)?);
+        let place = (&group, ack.partition_id.unwrap_or(0));
+        let report = Report::Ack(Acknowledged::UpTo(ack.upto_offset));
+        let reported = self.engine.report(&def, place, None, &report).await;
+        reported.map_err(failure)?;
+        Ok(AckResponse {
+            success: true,
+            acknowledged_offset: ack.upto_offset,
+        })
+    }
+
+    /// Who asks, and what.
+    async fn admit<T: DeserializeOwned>(
+        &self,
+        Peer(peer): Peer,
+        request: Request,
+    ) -> Result<(Caller, T), Failure> {
+        let (parts, mut body) = request.into_parts();
+        let credentials = authorization(&parts.headers);
+        let caller = self.sql.auth.caller(credentials, peer.ip()).await?;
+        if let Some(rate) = &self.sql.statements.rate {
+            rate.check(&caller.user, 1)?;
+        }
+        if !caller.may(Action::Consume) {
+            return Err(failure(kalam_engine::Error::MayNotConsume));
+        }
+        let asked = self.sql.bodies.json(&parts.headers, &mut body).await?;
+        Ok((caller, asked))
+    }
+
+    fn topic(&self, name: &str) -> Result<Arc<TopicDef>, Failure> {
+        let (namespace, topic) = name.split_once('.').unwrap_or((DEFAULT_NAMESPACE, name));
+        let id = Namespace::new(namespace).and_then(|namespace| TableId::new(namespace, topic));
+        let malformed = |_| kalam_engine::Error::NotFound {
+            kind: "topic",
+            name: name.to_owned(),
+        };
+        let def = id.map_err(malformed).and_then(|id| self.engine.topic(&id));
+        def.map_err(failure)
+    }
+}
+
+impl ConsumeRequest {
+    fn checked(self) -> Result<Consume, Failure> {
+        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
+        let wait_seconds = self.timeout_seconds.unwrap_or(0);
+        if !(1..=LIMIT_MAX).contains(&limit) || wait_seconds > WAIT_SECONDS_MAX {
+            return Err(Failure::new(
+                ErrorCode::InvalidInput,
+                format!(
+                    "`limit` is 1 to {LIMIT_MAX}, `timeout_seconds` at most {WAIT_SECONDS_MAX}"
+                ),
+            ));
+        }
+        Ok(Consume {
+            group: self.group_id.map(group).transpose()?,
+            partition: Some(self.partition_id.unwrap_or(0)),
+            start: match self.start {
+                None | Some(Start::Latest) => topic::Start::Latest,
+                Some(Start::Earliest) => topic::Start::Earliest,
+                Some(Start::Offset(offset)) => topic::Start::Offset(offset),
+            },
+            limit,
+            is_one_per_user: false,
+            wait_seconds,
+        })
+    }
+}
+
+fn group(name: String) -> Result<GroupName, Failure> {
+    GroupName::new(name).map_err(|error| Failure::new(ErrorCode::InvalidInput, error.to_string()))
+}
+
+fn message(def: &TopicDef, delivery: Delivery) -> TopicMessage {
+    let message = delivery.message;
+    TopicMessage {
+        topic_id: def.id.to_string(),
+        partition_id: delivery.partition,
+        offset: message.offset,
+        payload: STANDARD.encode(message.payload),
+        key: message.key,
+        timestamp_ms: message.at.unix_ms(),
+        user: message.user.to_string(),
+        op: message.operation.as_str().to_owned(),
+    }
+}
+
+fn failure(error: kalam_engine::Error) -> Failure {
+    kalam_query::Error::from(error).to_server_error().into()
+}

@@ -1,0 +1,219 @@
+//! The messages of topics, in the order of their offsets within each partition. What groups have acknowledged of them is in
+//! [`progress`].
+
+pub mod progress;
+
+use std::ops::ControlFlow;
+
+use kalam_link_core::UserId;
+use kalam_model::topic::{GroupName, Message, Partition, TopicDef, TopicNumber};
+use kalam_model::{GroupId, TableId, Timestamp};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::batch::Batch;
+use crate::db::{Family, Reader};
+use crate::error::Error;
+use crate::key;
+use crate::meta::{self, MetaKey, PrefixOf, Space};
+
+/// Topics by name.
+pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
+/// A group's own copies of them.
+pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topic copy");
+const EXTENTS: Space<Partition, Extent> = Space::new(32, "extent of a partition");
+const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
+/// The offsets of each user's messages, for the purge of an account.
+const OF_USERS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "message of a user");
+
+/// Name in [`meta::COUNTERS`] of the next number of a topic.
+pub const TOPIC_COUNTER: &str = "topic";
+
+/// Which offsets a partition has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extent {
+    /// Messages below it have expired or were cleared.
+    pub first: u64,
+    /// The offset of the next message.
+    pub end: u64,
+    /// Fewer than the offsets between the two where an account was purged.
+    pub messages: u64,
+}
+
+/// The fields of a [`Message`] that say whose it is and how old; reading them leaves the payload alone.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Head {
+    pub offset: u64,
+    pub at: Timestamp,
+    pub user: UserId,
+}
+
+pub fn extent(reader: &impl Reader, partition: Partition) -> Result<Extent, Error> {
+    Ok(EXTENTS.get(reader, &partition)?.unwrap_or_default())
+}
+
+/// Gives the message the next offset of the partition, whatever `message.offset` says.
+pub fn append(batch: &mut Batch, partition: Partition, mut message: Message) -> Result<(), Error> {
+    let mut extent = extent(batch, partition)?;
+    let offset = extent.end;
+    message.offset = offset;
+    MESSAGES.put(batch, &(partition, offset), &message);
+    OF_USERS.put(batch, &(partition.topic, message.user, offset), &offset);
+    extent.end += 1;
+    extent.messages += 1;
+    EXTENTS.put(batch, &partition, &extent);
+    Ok(())
+}
+
+pub fn message(
+    reader: &impl Reader,
+    partition: Partition,
+    offset: u64,
+) -> Result<Option<Message>, Error> {
+    MESSAGES.get(reader, &(partition, offset))
+}
+
+/// The heads of the messages from an offset on: at most `limit`, and fewer of large messages. None only at the end.
+pub fn heads(
+    reader: &impl Reader,
+    partition: Partition,
+    from: u64,
+    limit: usize,
+) -> Result<Vec<Head>, Error> {
+    page(reader, partition, from, limit)
+}
+
+/// The same for whole messages.
+pub fn messages(
+    reader: &impl Reader,
+    partition: Partition,
+    from: u64,
+    limit: usize,
+) -> Result<Vec<Message>, Error> {
+    page(reader, partition, from, limit)
+}
+
+fn page<T: DeserializeOwned>(
+    reader: &impl Reader,
+    partition: Partition,
+    from: u64,
+    limit: usize,
+) -> Result<Vec<T>, Error> {
+    const PAGE_BYTES_MAX: usize = 1 << 20;
+    let start = MESSAGES.key(&(partition, from));
+    let end = key::prefix_end(&MESSAGES.key(&partition));
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    reader.scan(Family::Meta, &start..&end, &mut |_, record| {
+        found.push(meta::decode("message", record)?);
+        bytes += record.len();
+        Ok(if found.len() < limit && bytes < PAGE_BYTES_MAX {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        })
+    })?;
+    Ok(found)
+}
+
+/// The oldest message of a partition.
+pub fn oldest(reader: &impl Reader, partition: Partition) -> Result<Option<Head>, Error> {
+    let first = extent(reader, partition)?.first;
+    Ok(heads(reader, partition, first, 1)?.pop())
+}
+
+/// Removes the oldest messages, up to the first that is not from before `before`. Says how many; a page at most.
+pub fn expire(
+    batch: &mut Batch,
+    partition: Partition,
+    before: Timestamp,
+    limit: usize,
+) -> Result<usize, Error> {
+    let mut extent = extent(batch, partition)?;
+    let mut expired = heads(batch, partition, extent.first, limit)?;
+    expired.truncate(expired.iter().take_while(|head| head.at < before).count());
+    let Some(last) = expired.last() else {
+        return Ok(0);
+    };
+    let (first, count) = (last.offset + 1, expired.len());
+    progress::pass(batch, partition, first)?;
+    for head in expired {
+        MESSAGES.delete(batch, &(partition, head.offset));
+        OF_USERS.delete(batch, &(partition.topic, head.user, head.offset));
+    }
+    extent.first = first;
+    extent.messages -= count as u64;
+    EXTENTS.put(batch, &partition, &extent);
+    Ok(count)
+}
+
+/// Removes all messages. Offsets go on counting.
+pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
+    for partition in topic.all_partitions() {
+        let end = extent(batch, partition)?.end;
+        progress::pass(batch, partition, end)?;
+        let empty = Extent {
+            first: end,
+            end,
+            messages: 0,
+        };
+        EXTENTS.put(batch, &partition, &empty);
+    }
+    clear_under(batch, MESSAGES.key(&topic.number))?;
+    clear_under(batch, OF_USERS.key(&topic.number))
+}
+
+/// Removes all that the data group has of a topic, but for its definition.
+pub fn forget(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
+    clear_under(batch, EXTENTS.key(&topic))?;
+    clear_under(batch, MESSAGES.key(&topic))?;
+    clear_under(batch, OF_USERS.key(&topic))?;
+    progress::forget_all(batch, topic)
+}
+
+/// Removes the messages of one user.
+pub fn purge_user(batch: &mut Batch, topic: &TopicDef, user: &UserId) -> Result<(), Error> {
+    let offsets = OF_USERS.under(batch, &(topic.number, user))?;
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let partition = topic.partition_of(user);
+    progress::excuse(batch, partition, &offsets)?;
+    for offset in &offsets {
+        MESSAGES.delete(batch, &(partition, *offset));
+    }
+    let mut extent = extent(batch, partition)?;
+    extent.messages -= offsets.len() as u64;
+    EXTENTS.put(batch, &partition, &extent);
+    clear_under(batch, OF_USERS.key(&(topic.number, user)))
+}
+
+/// Where messages and the names of their users lie.
+pub(crate) fn keys_of_messages() -> std::ops::Range<Vec<u8>> {
+    MESSAGES.key(&meta::Whole)..key::prefix_end(&OF_USERS.key(&meta::Whole))
+}
+
+fn clear_under(batch: &mut Batch, prefix: Vec<u8>) -> Result<(), Error> {
+    batch.clear(Family::Meta, key::prefix_range(&prefix))
+}
+
+impl MetaKey for TopicNumber {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.0.push_to(bytes);
+    }
+}
+
+impl MetaKey for Partition {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.topic.push_to(bytes);
+        bytes.extend_from_slice(&self.index.to_be_bytes());
+    }
+}
+
+impl MetaKey for GroupName {
+    fn push_to(&self, bytes: &mut Vec<u8>) {
+        self.as_str().push_to(bytes);
+    }
+}
+
+impl PrefixOf<(GroupId, TopicNumber)> for GroupId {}
+impl PrefixOf<(TopicNumber, UserId, u64)> for (TopicNumber, &UserId) {}

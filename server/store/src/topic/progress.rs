@@ -1,0 +1,192 @@
+//! What each group has acknowledged in a partition: a position below which everything is, and one bit for each offset above it
+//! that is. So a message that is stuck costs no repeats of those behind it.
+
+use std::collections::BTreeMap;
+
+use kalam_model::Timestamp;
+use kalam_model::topic::{GroupName, Partition, TopicNumber};
+use serde::{Deserialize, Serialize};
+
+use super::{clear_under, extent, heads};
+use crate::batch::Batch;
+use crate::db::Reader;
+use crate::error::Error;
+use crate::meta::{PrefixOf, Space};
+
+const POSITIONS: Space<(Partition, GroupName), Position> = Space::new(35, "position of a group");
+/// Word n has the offsets from 64 n on, lowest bit first. No bit is set below the position.
+const WORDS: Space<(Partition, GroupName, u64), u64> = Space::new(36, "acknowledged offsets");
+
+const WORD_BITS: u64 = u64::BITS as u64;
+
+/// How far a group is in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    pub partition: Partition,
+    pub group: GroupName,
+    /// The lowest offset of a message that is not acknowledged, or the end of the partition.
+    pub next: u64,
+    /// Offsets above `next` that are acknowledged.
+    pub ahead: u64,
+    /// Messages that were removed before they were acknowledged.
+    pub missed: u64,
+    /// Tells the group from an earlier one of its name.
+    pub joined_at: Timestamp,
+}
+
+/// `None` if the group has not begun there.
+pub fn position(
+    reader: &impl Reader,
+    partition: Partition,
+    group: &GroupName,
+) -> Result<Option<Position>, Error> {
+    POSITIONS.get(reader, &(partition, group.clone()))
+}
+
+/// Of all groups that have begun there, in order of name.
+pub fn positions(reader: &impl Reader, partition: Partition) -> Result<Vec<Position>, Error> {
+    POSITIONS.under(reader, &partition)
+}
+
+impl Position {
+    /// Makes a group begin at an offset of the partition, or at the oldest message after it.
+    pub fn begin(
+        batch: &mut Batch,
+        (partition, group): (Partition, GroupName),
+        offset: u64,
+        joined_at: Timestamp,
+    ) -> Result<Self, Error> {
+        let mut position = Self {
+            partition,
+            group,
+            next: offset.max(extent(batch, partition)?.first),
+            ahead: 0,
+            missed: 0,
+            joined_at,
+        };
+        position.settle(batch)?;
+        Ok(position)
+    }
+
+    pub fn has_acknowledged(&self, reader: &impl Reader, offset: u64) -> Result<bool, Error> {
+        Ok(offset < self.next
+            || (self.ahead > 0 && self.bits(reader, offset / WORD_BITS)? & bit(offset) != 0))
+    }
+
+    /// Takes offsets that have been given out.
+    pub fn acknowledge(&mut self, batch: &mut Batch, offsets: &[u64]) -> Result<(), Error> {
+        let mut words = BTreeMap::<u64, u64>::new();
+        for &offset in offsets.iter().filter(|offset| **offset >= self.next) {
+            *words.entry(offset / WORD_BITS).or_default() |= bit(offset);
+        }
+        for (number, new) in words {
+            let old = self.bits(batch, number)?;
+            self.ahead += u64::from((new & !old).count_ones());
+            self.put_bits(batch, number, old | new);
+        }
+        self.settle(batch)
+    }
+
+    /// Acknowledges everything below `end`, which is not beyond the end of the partition.
+    pub fn acknowledge_below(&mut self, batch: &mut Batch, end: u64) -> Result<(), Error> {
+        self.move_to(batch, end)?;
+        self.settle(batch)
+    }
+
+    /// Forgets the group in its partition.
+    pub fn forget(self, batch: &mut Batch) -> Result<(), Error> {
+        let key = (self.partition, self.group);
+        POSITIONS.delete(batch, &key);
+        clear_under(batch, WORDS.key(&key))
+    }
+
+    /// Moves over what is acknowledged or gone, and stores the position.
+    fn settle(&mut self, batch: &mut Batch) -> Result<(), Error> {
+        let end = extent(batch, self.partition)?.end;
+        loop {
+            let bits = self.bits(batch, self.next / WORD_BITS)? >> (self.next % WORD_BITS);
+            let next = match bits.trailing_ones() {
+                0 => heads(batch, self.partition, self.next, 1)?
+                    .pop()
+                    .map_or(end, |head| head.offset),
+                acknowledged => self.next + u64::from(acknowledged),
+            };
+            if next <= self.next {
+                break;
+            }
+            self.move_to(batch, next)?;
+        }
+        POSITIONS.put(batch, &(self.partition, self.group.clone()), self);
+        Ok(())
+    }
+
+    /// Never backwards. Says how many of the offsets on the way were not acknowledged.
+    fn move_to(&mut self, batch: &mut Batch, next: u64) -> Result<u64, Error> {
+        let passed = next.saturating_sub(self.next);
+        let ahead_before = self.ahead;
+        let mut number = self.next / WORD_BITS;
+        while self.ahead > 0 && number * WORD_BITS < next {
+            let bits = self.bits(batch, number)?;
+            let kept = if number == next / WORD_BITS {
+                bits & !(bit(next) - 1)
+            } else {
+                0
+            };
+            if kept != bits {
+                self.ahead -= u64::from((bits ^ kept).count_ones());
+                self.put_bits(batch, number, kept);
+            }
+            number += 1;
+        }
+        self.next += passed;
+        Ok(passed - (ahead_before - self.ahead))
+    }
+
+    fn bits(&self, reader: &impl Reader, number: u64) -> Result<u64, Error> {
+        let word = WORDS.get(reader, &(self.partition, self.group.clone(), number))?;
+        Ok(word.unwrap_or(0))
+    }
+
+    fn put_bits(&self, batch: &mut Batch, number: u64, bits: u64) {
+        let key = (self.partition, self.group.clone(), number);
+        if bits == 0 {
+            WORDS.delete(batch, &key);
+        } else {
+            WORDS.put(batch, &key, &bits);
+        }
+    }
+}
+
+/// Before the messages below `first` are removed: groups that have not acknowledged them have missed them.
+pub(super) fn pass(batch: &mut Batch, partition: Partition, first: u64) -> Result<(), Error> {
+    for mut position in positions(batch, partition)? {
+        if position.next < first {
+            position.missed += position.move_to(batch, first)?;
+            position.settle(batch)?;
+        }
+    }
+    Ok(())
+}
+
+/// Before these messages are removed on purpose: no group waits for them.
+pub(super) fn excuse(
+    batch: &mut Batch,
+    partition: Partition,
+    offsets: &[u64],
+) -> Result<(), Error> {
+    for mut position in positions(batch, partition)? {
+        position.acknowledge(batch, offsets)?;
+    }
+    Ok(())
+}
+
+pub(super) fn forget_all(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
+    clear_under(batch, POSITIONS.key(&topic))?;
+    clear_under(batch, WORDS.key(&topic))
+}
+
+const fn bit(offset: u64) -> u64 {
+    1 << (offset % WORD_BITS)
+}
+
+impl PrefixOf<(Partition, GroupName)> for Partition {}

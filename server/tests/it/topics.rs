@@ -1,0 +1,90 @@
+//! Topics, as their consumers see them. What one statement after the other can show is in `tests/sql/topics`.
+
+mod chaos;
+mod client;
+mod disk;
+mod groups;
+mod routes;
+mod sources;
+
+use std::time::Duration;
+
+use kalam_link::{Auth, Client, Event};
+use serde_json::{Value, json};
+
+use crate::harness::TestNode;
+
+/// How often a condition is asked for.
+const POLL: Duration = Duration::from_millis(10);
+
+const SETUP: &str = "CREATE NAMESPACE ai;
+    CREATE TABLE ai.notes (id INT PRIMARY KEY, body TEXT);
+    CREATE TOPIC ai.news;
+    ALTER TOPIC ai.news ADD SOURCE ai.notes ON INSERT;
+    CREATE USER 'ann' WITH INTERNAL ROLE user;
+    CREATE USER 'bob' WITH INTERNAL ROLE user";
+
+/// A server with [`SETUP`] and the service `bot`.
+async fn start() -> TestNode {
+    start_with(&[]).await
+}
+
+async fn start_with(settings: &[(&str, &str)]) -> TestNode {
+    let node = TestNode::start_with(settings).await;
+    node.create_user("bot", "service").await;
+    node.sql_ok("root", SETUP).await;
+    node
+}
+
+async fn run_as(node: &TestNode, user: &str, sql: &str) {
+    let sql = format!("EXECUTE AS USER '{user}' ({sql})");
+    node.sql_ok("root", &sql).await;
+}
+
+/// A note for each of the users in turn, with the ids from `first` on.
+async fn write(node: &TestNode, first: u32, users: &[&str]) {
+    for (id, user) in (first..).zip(users) {
+        let sql = format!("INSERT INTO ai.notes VALUES ({id}, 'note of {user}')");
+        run_as(node, user, &sql).await;
+    }
+}
+
+/// The columns of `system.topics` for the group `g` of `ai.news`; null until it has begun.
+async fn of_group(node: &TestNode, columns: &str) -> Value {
+    let sql = format!(
+        "SELECT {columns} FROM system.topics WHERE topic_id = 'ai.news' AND group_id = 'g'"
+    );
+    node.sql_ok("bot", &sql).await["results"][0]["rows"][0].clone()
+}
+
+async fn until_group_has(node: &TestNode, column: &str, value: u64) {
+    while of_group(node, column).await != json!([value.to_string()]) {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// A socket of `bot`.
+async fn connect(node: &TestNode) -> Client {
+    let auth = Auth::jwt(node.token("bot").await);
+    Client::connect(node.url(), auth).await.unwrap()
+}
+
+async fn events(client: &Client, sql: &str) -> Vec<Event> {
+    let answer = client.query_over_socket(sql, &[]).await.unwrap();
+    Event::all_of(&answer.results[0]).unwrap()
+}
+
+/// The offsets that the group `g` gives this socket.
+async fn take(client: &Client, clauses: &str) -> Vec<u64> {
+    let sql = format!("CONSUME FROM ai.news GROUP 'g' FROM EARLIEST {clauses}");
+    let events = events(client, &sql).await;
+    events.iter().map(|event| event.offset).collect()
+}
+
+/// `row_count` of an ACK, NACK or KEEP of the group `g`.
+async fn report(client: &Client, verb: &str, rest: &str) -> u64 {
+    let sql = format!("{verb} ai.news GROUP 'g' {rest}");
+    client.query_over_socket(sql, &[]).await.unwrap().results[0].row_count
+}
+
+const NONE: [u64; 0] = [];

@@ -1,0 +1,187 @@
+//! Workers and the server are killed at random while many users write: no message is missing, and those of each user come in order.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use kalam_link::{Auth, Client, Event};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::{POLL, SETUP};
+use crate::generator::Numbers;
+use crate::harness::{ServerProcess, Session};
+
+const WRITERS: u64 = 16;
+const WORKERS: u64 = 4;
+const ROWS_OF_A_STATEMENT: u64 = 5;
+/// One handler in so many fails.
+const FAILING: u64 = 500;
+
+#[derive(Clone, Copy)]
+struct Size {
+    users: u64,
+    changes_of_a_user: u64,
+    server_kills: u64,
+    /// At most so many messages are handled between two kills of a worker.
+    worker_life: u64,
+}
+
+/// `KALAMDB_LONG_TESTS=1` has 100,000 changes of 1,000 users.
+fn size() -> Size {
+    let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
+    Size {
+        users: if is_long { 1_000 } else { 100 },
+        changes_of_a_user: if is_long { 100 } else { 30 },
+        server_kills: if is_long { 10 } else { 2 },
+        worker_life: if is_long { 1_000 } else { 200 },
+    }
+}
+
+/// What the handlers of all workers have done.
+#[derive(Default)]
+struct Ledger {
+    /// The id that each user's next new message must have.
+    next: Mutex<BTreeMap<String, u64>>,
+    handled: AtomicU64,
+    repeated: AtomicU64,
+    overtakers: Mutex<Vec<Event>>,
+}
+
+impl Ledger {
+    fn note(&self, event: Event) {
+        let id = event.row["id"].as_u64().unwrap();
+        let mut users = self.next.lock().unwrap();
+        let next = users.entry(event.user.to_string()).or_default();
+        if id == *next {
+            *next += 1;
+            self.handled.fetch_add(1, Ordering::Relaxed);
+        } else if id < *next {
+            self.repeated.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.overtakers.lock().unwrap().push(event);
+        }
+    }
+}
+
+struct Worker {
+    client: Client,
+    task: JoinHandle<Result<(), kalam_link::Error>>,
+}
+
+impl Worker {
+    fn start(server: &ServerProcess, ledger: &Arc<Ledger>, seed: u64) -> Self {
+        let builder = Client::builder(server.url()).auth(Auth::jwt(server.token()));
+        let client = builder.build().unwrap();
+        let (ledger, mut numbers) = (Arc::clone(ledger), Numbers::seeded(seed));
+        let handler = move |event| {
+            let ledger = Arc::clone(&ledger);
+            let (turns, fails) = (numbers.below(4), numbers.below(FAILING) == 0);
+            async move {
+                for _ in 0..turns {
+                    tokio::task::yield_now().await;
+                }
+                if fails {
+                    return Err("by chance");
+                }
+                ledger.note(event);
+                Ok(())
+            }
+        };
+        let task = tokio::spawn(client.consume("ai.news", "g").run(handler));
+        Self { client, task }
+    }
+
+    /// Wherever it is, and without a word to the server.
+    async fn kill(self) {
+        self.task.abort();
+        let ended = self.task.await;
+        assert!(
+            ended.as_ref().is_err_and(|error| error.is_cancelled()),
+            "{ended:?}"
+        );
+        self.client.break_connection();
+        self.client.close().await;
+    }
+}
+
+/// Sends each statement until it is answered, to whichever server there is.
+async fn write(mut sessions: watch::Receiver<Session>, writer: u64, size: Size) {
+    for first in (0..size.changes_of_a_user).step_by(ROWS_OF_A_STATEMENT as usize) {
+        let rows = (first..first + ROWS_OF_A_STATEMENT).map(|id| format!("({id}, 'text')"));
+        let rows = Vec::from_iter(rows).join(", ");
+        for user in (writer..size.users).step_by(WRITERS as usize) {
+            let sql = format!(
+                "EXECUTE AS USER 'u{user}' (INSERT INTO ai.notes VALUES {rows} ON CONFLICT DO NOTHING)"
+            );
+            loop {
+                let session = sessions.borrow_and_update().clone();
+                match session.try_sql(&sql, Value::Null).await {
+                    Some(answer) => break assert_eq!(answer["status"], "success", "{answer}"),
+                    None => sessions.changed().await.unwrap(),
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_no_message_is_missing_or_overtakes_when_workers_and_server_are_killed() {
+    let size = size();
+    let total = size.users * size.changes_of_a_user;
+    let mut server = ServerProcess::start(&[]).await;
+    server.sql_ok(SETUP).await;
+    let users = (0..size.users).map(|user| format!("CREATE USER 'u{user}' WITH INTERNAL;"));
+    server.sql_ok(&String::from_iter(users)).await;
+    let (sessions, session) = watch::channel(server.session());
+    let writers = JoinSet::from_iter((0..WRITERS).map(|n| write(session.clone(), n, size)));
+
+    let (ledger, mut numbers) = (Arc::new(Ledger::default()), Numbers::seeded(17));
+    let (mut workers, mut worker_kills, mut server_kills) = (Vec::new(), 0, 0);
+    let mut handled = 0;
+    while handled < total {
+        while (workers.len() as u64) < WORKERS {
+            workers.push(Worker::start(&server, &ledger, numbers.next()));
+        }
+        let goal = total.min(handled + 1 + numbers.below(size.worker_life));
+        while handled < goal && !workers.iter().all(|worker| worker.task.is_finished()) {
+            tokio::time::sleep(POLL).await;
+            assert_eq!(*ledger.overtakers.lock().unwrap(), []);
+            handled = ledger.handled.load(Ordering::Relaxed);
+        }
+        if server_kills
+            < size
+                .server_kills
+                .min(handled * (size.server_kills + 1) / total)
+        {
+            server.kill();
+            server_kills += 1;
+            // The next server has another port.
+            for worker in workers.drain(..) {
+                worker.kill().await;
+            }
+            server = server.start_again().await;
+            sessions.send_replace(server.session());
+        } else {
+            let victim = numbers.below(WORKERS) as usize;
+            workers.swap_remove(victim).kill().await;
+            worker_kills += 1;
+        }
+    }
+    writers.join_all().await;
+    workers.push(Worker::start(&server, &ledger, numbers.next()));
+    let state = "SELECT messages, lag, missed FROM system.topics";
+    while server.sql_ok(state).await["results"][0]["rows"][0][1] != "0" {
+        tokio::time::sleep(POLL).await;
+    }
+    let rows = &server.sql_ok(state).await["results"][0]["rows"];
+    assert_eq!(*rows, json!([[total.to_string(), "0", "0"]]));
+    assert_eq!(*ledger.overtakers.lock().unwrap(), []);
+    assert!(server_kills > 0 && worker_kills > 0);
+    let repeated = ledger.repeated.load(Ordering::Relaxed);
+    println!(
+        "{total} messages, {repeated} repeated; {worker_kills} workers and {server_kills} servers killed"
+    );
+    server.stop().await;
+}

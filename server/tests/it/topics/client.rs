@@ -1,0 +1,79 @@
+//! The consumer of the Rust client.
+
+use std::sync::Mutex;
+
+use kalam_link::{Error, Event};
+use serde_json::json;
+use tokio::sync::Notify;
+
+use super::{connect, of_group, start, take, until_group_has, write};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_message_comes_again_before_the_next_of_its_user() {
+    let node = start().await;
+    write(&node, 0, &["ann", "ann", "bob"]).await;
+    let (client, mut seen) = (connect(&node).await, Vec::new());
+    let handler = |event: Event| {
+        seen.push((event.offset, event.attempt));
+        let fails = (event.offset, event.attempt) == (0, 1);
+        std::future::ready(if fails { Err("not yet") } else { Ok(()) })
+    };
+    let consumer = client.consume("news", "g").namespace("ai");
+    let done = until_group_has(&node, "lag", 0);
+    consumer.run_until(done, handler).await.unwrap();
+    assert_eq!(seen, [(0, 1), (2, 1), (0, 2), (1, 1)]);
+
+    // The CONSUME that still waits gives back what it gets.
+    write(&node, 3, &["bob"]).await;
+    assert_eq!(take(&connect(&node).await, "WAIT 300").await, [3]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_connection_cancels_the_handler_and_the_worker_goes_on() {
+    let node = start().await;
+    write(&node, 0, &["ann", "ann"]).await;
+    let client = connect(&node).await;
+    let (handled, last) = (Mutex::new(Vec::new()), Notify::new());
+    let handler = |event: Event| {
+        let (client, handled, last) = (&client, &handled, &last);
+        async move {
+            if (event.offset, event.attempt) == (0, 1) {
+                client.break_connection();
+                std::future::pending::<()>().await;
+            }
+            handled.lock().unwrap().push(event.offset);
+            if event.offset == 1 {
+                last.notify_one();
+            }
+            Ok::<_, Error>(())
+        }
+    };
+    let consumer = client.consume("ai.news", "g");
+    consumer.run_until(last.notified(), handler).await.unwrap();
+    assert_eq!(*handled.lock().unwrap(), [0, 1]);
+    assert_eq!(of_group(&node, "lag").await, json!(["0"]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_asking_again_does_not_mend_ends_the_worker() {
+    let node = start().await;
+    let client = connect(&node).await;
+    let run = |topic| {
+        let consumer = client.consume(topic, "g");
+        consumer.run(|_| std::future::ready(Ok::<_, Error>(())))
+    };
+    assert_eq!(
+        run("ai.nothing").await.unwrap_err().code(),
+        Some("NOT_FOUND")
+    );
+    let no_name = run("ai.news; SELECT 1").await;
+    assert!(matches!(no_name, Err(Error::TopicName(_))));
+    let (closed, ()) = tokio::join!(run("ai.news"), async {
+        until_group_has(&node, "lag", 0).await;
+        client.close().await;
+    });
+    assert!(matches!(closed, Err(Error::Closed)), "{closed:?}");
+    node.stop().await;
+}

@@ -1,0 +1,204 @@
+//! What topics write and remove. What takes hours or days is done to the data folder of a stopped server.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use kalam_engine::{Applier, Engine, EngineOptions};
+use kalam_model::topic::Author;
+use kalam_model::{
+    Applied, Command, GroupId, MetaCommand, Mutation, Namespace, Row, Scope, TableId, TableWrite,
+    Timestamp, UserId, Value, WriteCommand,
+};
+use kalam_segment::FileOptions;
+use kalam_store::{Family, Reader, Store, StoreOptions, Sync};
+use serde_json::json;
+
+use super::{NONE, connect, events, of_group, report, start, take, until_group_has, write};
+use crate::harness::TestNode;
+
+const HOUR_MS: u64 = 3_600_000;
+
+type Entries = BTreeSet<(Family, Vec<u8>, Vec<u8>)>;
+
+fn open(data: &Path) -> Store {
+    let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
+    store.with_files(FileOptions::default())
+}
+
+fn entries(reader: &impl Reader) -> Entries {
+    let mut entries = Entries::new();
+    for family in Family::ALL {
+        let mut note = |key: &[u8], value: &[u8]| {
+            entries.insert((family, key.to_vec(), value.to_vec()));
+            Ok(ControlFlow::Continue(()))
+        };
+        reader
+            .scan(family, &[][..]..&[0xff][..], &mut note)
+            .unwrap();
+    }
+    entries
+}
+
+/// Whether any key or value has the text.
+fn has_text(store: &Store, text: &str) -> bool {
+    let has = |bytes: &[u8]| {
+        bytes
+            .windows(text.len())
+            .any(|part| part == text.as_bytes())
+    };
+    let entries = entries(&store.snapshot());
+    entries.iter().any(|(_, key, value)| has(key) || has(value))
+}
+
+/// An insert by `ann` into a table of `ai`, as the server makes it.
+fn insert(applier: &Applier, table: &str, id: i32, time: Timestamp) -> Command {
+    let (catalog, ann) = (applier.catalog(), UserId::new("ann").unwrap());
+    let name = TableId::new(Namespace::new("ai").unwrap(), table).unwrap();
+    let def = &catalog.table(&name).unwrap().def;
+    let row = Row(vec![Value::Int(id), Value::Null]);
+    let write = TableWrite {
+        table: def.number,
+        schema_version: def.schema_version,
+        scope: Scope::User(ann.clone()),
+        omits_old_rows: false,
+        mutations: vec![Mutation::Insert { row }],
+        authors: if catalog.topics().has_source(def.number) {
+            Author::only(Some(ann))
+        } else {
+            Vec::new()
+        },
+    };
+    Command::Write(WriteCommand {
+        time,
+        writes: vec![write],
+        request: None,
+    })
+}
+
+/// What an insert would add, and whether its commit would be synced.
+fn rehearse(data: &Path, table: &str, time: Timestamp) -> (Entries, bool) {
+    let store = open(data);
+    let (mut applier, mut batch) = (Applier::load(&store).unwrap(), store.batch());
+    let command = insert(&applier, table, 1, time);
+    let applied = applier.apply(&mut batch, command).unwrap();
+    assert!(matches!(applied, Applied::Written(_)), "{applied:?}");
+    let is_synced = applier.finish(&mut batch).needs_sync();
+    (&entries(&batch) - &entries(&store.snapshot()), is_synced)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i17_only_a_source_writes_more_and_then_also_a_stream_is_synced() {
+    let node = TestNode::start().await;
+    let tables = "CREATE NAMESPACE ai;
+        CREATE TABLE ai.plain (id INT PRIMARY KEY, body TEXT);
+        CREATE STREAM TABLE ai.quiet (id INT, body TEXT) WITH (TTL_SECONDS = 60);
+        CREATE STREAM TABLE ai.heard (id INT, body TEXT) WITH (TTL_SECONDS = 60)";
+    node.sql_ok("root", tables).await;
+    // Later than the server's own seqs, so that each rehearsal has the same.
+    let time = Timestamp::now().plus_ms(24 * HOUR_MS);
+    let all = |data: &Path| ["plain", "quiet", "heard"].map(|table| rehearse(data, table, time));
+    let mut before = None;
+    let node = node.restart_after(|data| before = Some(all(data))).await;
+    let topic = "CREATE TOPIC ai.news; ALTER TOPIC ai.news ADD SOURCE ai.heard ON INSERT";
+    node.sql_ok("root", topic).await;
+    let node = node.restart_after(|data| {
+        let ([plain, quiet, heard], after) = (before.unwrap(), all(data));
+        assert_eq!([plain, quiet], after[..2]);
+        assert!(heard.0.is_subset(&after[2].0) && heard.0.len() < after[2].0.len());
+        assert_eq!((heard.1, after[2].1), (false, true));
+    });
+    node.await.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_topic_writes_nothing() {
+    let node = start().await;
+    write(&node, 0, &["ann"]).await;
+    let worker = connect(&node).await;
+    assert_eq!(take(&worker, "").await, [0]);
+    report(&worker, "ACK", "OFFSETS (0)").await;
+    let log_bytes = || -> u64 {
+        let files = std::fs::read_dir(node.data().join("db")).unwrap();
+        let paths = files.map(|file| file.unwrap().path());
+        let logs = paths.filter(|path| path.extension().is_some_and(|end| end == "log"));
+        logs.map(|path| path.metadata().unwrap().len()).sum()
+    };
+    let before = log_bytes();
+    for _ in 0..2 {
+        assert_eq!(take(&worker, "WAIT 1").await, NONE);
+    }
+    assert_eq!(log_bytes(), before);
+    write(&node, 1, &["ann"]).await;
+    assert!(log_bytes() > before);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_stays_for_its_retention_and_no_longer() {
+    let node = start().await;
+    let setup = "ALTER TOPIC ai.news SET RETENTION_HOURS 2; CONSUME FROM ai.news GROUP 'g'";
+    node.sql_ok("root", setup).await;
+    let node = node.restart_after(|data| {
+        let store = open(data);
+        let (mut applier, mut batch) = (Applier::load(&store).unwrap(), store.batch());
+        for (id, hours) in [(0, 4), (1, 3), (2, 1)] {
+            let time = Timestamp::now().minus_ms(hours * HOUR_MS);
+            let command = insert(&applier, "notes", id, time);
+            applier.apply(&mut batch, command).unwrap();
+        }
+        applier.finish(&mut batch);
+        batch.commit(Sync::Yes).unwrap();
+    });
+    let node = node.await;
+    let worker = connect(&node).await;
+    assert_eq!(take(&worker, "").await, [2]);
+    report(&worker, "ACK", "OFFSETS (2)").await;
+    until_group_has(&node, "messages", 1).await;
+    assert_eq!(of_group(&node, "lag, missed").await, json!(["0", "2"]));
+    let kept = events(&worker, "CONSUME FROM ai.news FROM EARLIEST").await;
+    assert_eq!(Vec::from_iter(kept.iter().map(|event| event.offset)), [2]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_purge_of_a_user_removes_their_messages() {
+    let node = start().await;
+    write(&node, 0, &["ann", "bob", "ann"]).await;
+    let drop = "CONSUME FROM ai.news GROUP 'g' FROM EARLIEST; DROP USER 'ann'";
+    node.sql_ok("root", drop).await;
+    let node = node.restart_after(|data| {
+        let store = open(data);
+        assert!(has_text(&store, "note of ann"));
+        let engine = Engine::open(store.clone(), EngineOptions::default()).unwrap();
+        let id = UserId::new("ann").unwrap();
+        let revision = engine.users().get(&id).unwrap().unwrap().revision;
+        let at = Timestamp::now();
+        let purge = Command::Meta(MetaCommand::PurgeUser { id, revision, at });
+        let applied = futures::executor::block_on(engine.propose(GroupId::Meta, purge));
+        assert_eq!(applied.unwrap(), Applied::Done);
+        assert!(!has_text(&store, "note of ann") && has_text(&store, "note of bob"));
+    });
+    let node = node.await;
+    let state = of_group(&node, "messages, lag, missed").await;
+    assert_eq!(state, json!(["1", "1", "0"]));
+    let worker = connect(&node).await;
+    assert_eq!(take(&worker, "").await, [1]);
+    report(&worker, "ACK", "OFFSETS (1)").await;
+    assert_eq!(of_group(&node, "lag, positions").await, json!(["0", "[3]"]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_topic_leaves_nothing_behind() {
+    let node = start().await;
+    write(&node, 0, &["ann", "bob"]).await;
+    let drop = "ACK ai.news GROUP 'g' OFFSETS (1); DROP TOPIC ai.news";
+    node.sql_ok("root", drop).await;
+    let node = node.restart_after(|data| {
+        let mut left = entries(&open(data).snapshot());
+        left.retain(|(family, key, _)| *family == Family::Meta && (30..=36).contains(&key[0]));
+        assert_eq!(left, Entries::new());
+    });
+    node.await.stop().await;
+}

@@ -1,0 +1,137 @@
+//! `/v1/api/topics/*`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::{of_group, start, until_group_has, write};
+use crate::harness::{Answer, TestNode};
+
+async fn post(node: &TestNode, user: &str, route: &str, body: &Value) -> (u16, Value) {
+    let request = node.post(&format!("/v1/api/topics/{route}"));
+    let answer = Answer::of(request.bearer_auth(node.token(user).await).json(body)).await;
+    (answer.status, answer.json())
+}
+
+fn consume(start: Value, timeout_seconds: u32) -> Value {
+    json!({"topic_id": "ai.news", "group_id": "g", "start": start, "limit": 2, "partition_id": 0,
+        "timeout_seconds": timeout_seconds})
+}
+
+fn ack(upto_offset: u64) -> Value {
+    json!({"topic_id": "ai.news", "group_id": "g", "partition_id": 0, "upto_offset": upto_offset})
+}
+
+/// The offsets of the messages, `next_offset` and `has_more`.
+fn outline(answer: &Value) -> Value {
+    let messages = answer["messages"].as_array().unwrap();
+    let offsets = Value::from_iter(messages.iter().map(|message| message["offset"].clone()));
+    json!([offsets, answer["next_offset"], answer["has_more"]])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_polls_and_acknowledges_up_to_an_offset() {
+    let node = start().await;
+    write(&node, 0, &["ann", "ann", "ann"]).await;
+    let earliest = consume(json!("Earliest"), 0);
+    let (status, first) = post(&node, "bot", "consume", &earliest).await;
+    assert_eq!((status, outline(&first)), (200, json!([[0, 1], 2, true])));
+    let mut message = first["messages"][0].clone();
+    let payload = STANDARD.decode(message["payload"].take().as_str().unwrap());
+    let row: Value = serde_json::from_slice(&payload.unwrap()).unwrap();
+    assert_eq!(
+        (&row["id"], &row["body"]),
+        (&json!(0), &json!("note of ann"))
+    );
+    assert!(message["timestamp_ms"].take().is_u64());
+    let rest = json!({"topic_id": "ai.news", "partition_id": 0, "offset": 0, "payload": null,
+        "key": "{\"id\":0}", "timestamp_ms": null, "user": "ann", "op": "insert"});
+    assert_eq!(message, rest);
+
+    let (_, second) = post(&node, "bot", "consume", &earliest).await;
+    assert_eq!(outline(&second), json!([[2], 3, false]));
+    let (_, third) = post(&node, "bot", "consume", &earliest).await;
+    assert_eq!(outline(&third), json!([[], 3, false]));
+    let acknowledged = json!({"success": true, "acknowledged_offset": 1});
+    assert_eq!(
+        post(&node, "bot", "ack", &ack(1)).await,
+        (200, acknowledged)
+    );
+    assert_eq!(post(&node, "bot", "ack", &ack(0)).await.0, 200);
+    assert_eq!(of_group(&node, "lag, in_flight").await, json!(["1", "1"]));
+
+    let node = node.restart().await;
+    let (_, again) = post(&node, "bot", "consume", &earliest).await;
+    assert_eq!(outline(&again), json!([[2], 3, false]));
+    let reading = json!({"topic_id": "ai.news", "start": {"Offset": 1}, "limit": 1});
+    let (_, read) = post(&node, "bot", "consume", &reading).await;
+    assert_eq!(outline(&read), json!([[1], 2, true]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_poll_waits_for_the_first_message() {
+    let node = start().await;
+    write(&node, 0, &["ann"]).await;
+    let latest = consume(json!("Latest"), 300);
+    let ((_, answer), ()) = tokio::join!(post(&node, "bot", "consume", &latest), async {
+        until_group_has(&node, "lag", 0).await;
+        write(&node, 1, &["bob"]).await;
+    });
+    assert_eq!(outline(&answer), json!([[1], 2, false]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_poll_gives_nothing_to_an_account_that_has_lost_its_role_meanwhile() {
+    let node = start().await;
+    node.create_user("former", "service").await;
+    let latest = consume(json!("Latest"), 300);
+    let ((status, answer), ()) = tokio::join!(post(&node, "former", "consume", &latest), async {
+        until_group_has(&node, "lag", 0).await;
+        node.sql_ok("root", "ALTER USER 'former' SET ROLE user")
+            .await;
+        write(&node, 0, &["ann"]).await;
+    });
+    assert_eq!((status, &answer["code"]), (403, &json!("FORBIDDEN")));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusals_have_a_sentence_and_a_code() {
+    let node = start().await;
+    node.create_user("cleo", "user").await;
+    let with = |field: &str, value: Value| {
+        let mut body = consume(json!("Latest"), 0);
+        body[field] = value;
+        body
+    };
+    let missing = with("topic_id", json!("ai.nothing"));
+    let (forbidden, not_found) = ((403, "FORBIDDEN"), (404, "NOT_FOUND"));
+    let invalid = (400, "INVALID_INPUT");
+    for (user, route, body, (status, code)) in [
+        ("cleo", "consume", with("limit", json!(1)), forbidden),
+        ("cleo", "consume", missing.clone(), forbidden),
+        ("cleo", "ack", ack(0), forbidden),
+        ("bot", "consume", missing, not_found),
+        ("bot", "consume", with("topic_id", json!("a b")), not_found),
+        ("bot", "consume", with("limit", json!(0)), invalid),
+        ("bot", "consume", with("group_id", json!("")), invalid),
+        ("bot", "consume", with("partition_id", json!(1)), invalid),
+        ("bot", "consume", with("start", json!("Soon")), invalid),
+        (
+            "bot",
+            "consume",
+            with("timeout_seconds", json!(301)),
+            invalid,
+        ),
+        ("bot", "ack", ack(u64::MAX), invalid),
+    ] {
+        let (found, answer) = post(&node, user, route, &body).await;
+        assert_eq!((found, &answer["code"]), (status, &json!(code)), "{body}");
+        assert!(answer["error"].is_string());
+    }
+    let nobody = Answer::of(node.post("/v1/api/topics/ack").json(&ack(0))).await;
+    assert_eq!(nobody.status, 401);
+    node.stop().await;
+}
