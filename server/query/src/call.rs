@@ -15,6 +15,7 @@ use kalam_sql::{Effort, EvalContext, RoundedParams};
 use serde_json::Value as Json;
 
 use crate::context::{Moment, StatementContext};
+use crate::due_audit::DueAudit;
 use crate::error::Error;
 use crate::ids::Ids;
 use crate::limits::{Limits, Room};
@@ -75,6 +76,7 @@ pub(crate) struct Call<'a> {
     pub deadline: Instant,
     pub room: Room,
     pub meta: RequestMeta<'a>,
+    pub due_audit: Option<&'a DueAudit>,
 }
 
 impl<'a> Call<'a> {
@@ -245,12 +247,17 @@ impl<'a> Call<'a> {
 
     /// Adds a line to the audit log, with both identities inside EXECUTE AS.
     pub async fn audit(&self, action: &str, target: &str, result: &str) -> Result<(), Error> {
+        let record = self.audit_record(action, target, result);
+        Ok(self.inner.engine.audit(record).await?)
+    }
+
+    pub fn audit_record(&self, action: &str, target: &str, result: &str) -> AuditRecord {
         let as_user = self
             .caller
             .actor
             .is_some()
             .then(|| self.caller.user.clone());
-        let record = AuditRecord {
+        AuditRecord {
             at: self.now,
             actor: self
                 .caller
@@ -265,7 +272,6 @@ impl<'a> Call<'a> {
             details: None,
             request_id: self.meta.x_request_id.map(str::to_owned),
             address: self.meta.client_ip.map(|address| address.to_string()),
-        };
-        Ok(self.inner.engine.audit(record).await?)
+        }
     }
 }

@@ -289,9 +289,15 @@ async fn propose(
         request,
     };
     // No deadline here: what the engine has taken is answered as it ends.
-    let applied = match presence {
-        Some(presence) => Arc::clone(presence).write(command).await?,
-        None => engine.write(command).await?,
+    let write = async {
+        Ok::<_, Error>(match presence {
+            Some(presence) => Arc::clone(presence).write(command).await?,
+            None => engine.write(command).await?,
+        })
+    };
+    let applied = match call.due_audit {
+        Some(due_audit) => Box::pin(due_audit.before(engine, write)).await?,
+        None => write.await?,
     };
     drop(gates);
     Ok(applied)

@@ -208,6 +208,7 @@ impl Executor {
             deadline: self.inner.limits.deadline(),
             room: Room::new(&self.inner.limits),
             meta,
+            due_audit: None,
         };
         Ok((script, call))
     }
@@ -268,18 +269,35 @@ impl Call<'_> {
     async fn run(&self, prepared: &Prepared, key: Option<&RequestKey>) -> Result<Answer, Error> {
         self.room.check(0, 0)?;
         let statement = &prepared.parsed.statement;
-        if let Statement::ExecuteAs { .. } = statement {
-            return Box::pin(async {
-                let (acting, inner) = users::acting(self, statement).await?;
-                let call = Call {
-                    caller: acting.as_ref().unwrap_or(self.caller),
-                    ..self.clone()
-                };
-                call.run_plain(prepared, inner, key).await
-            })
-            .await;
+        if let Statement::ExecuteAs { user, statement } = statement {
+            return Box::pin(self.run_as(user, prepared, statement, key)).await;
         }
         self.run_plain(prepared, statement, key).await
+    }
+
+    async fn run_as(
+        &self,
+        user: &str,
+        prepared: &Prepared,
+        statement: &Statement,
+        key: Option<&RequestKey>,
+    ) -> Result<Answer, Error> {
+        let (acting, due_audit) = users::act_as(self, user).await?;
+        let is_write = matches!(
+            statement,
+            Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)
+        );
+        if !is_write {
+            due_audit.write(&self.inner.engine).await?;
+        }
+        let call = Call {
+            caller: &acting,
+            due_audit: Some(&due_audit),
+            ..self.clone()
+        };
+        let answer = call.run_plain(prepared, statement, key).await;
+        due_audit.write(&self.inner.engine).await?;
+        answer
     }
 
     /// Whatever a read by key does not need is boxed, so that its future is small.

@@ -11,6 +11,7 @@ mod context;
 mod ddl;
 mod direct;
 mod dml;
+mod due_audit;
 mod encode;
 mod error;
 mod executor;

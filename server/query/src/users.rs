@@ -9,6 +9,7 @@ use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication, S
 
 use crate::call::Call;
 use crate::ddl::storages;
+use crate::due_audit::DueAudit;
 use crate::error::Error;
 use crate::result::Answer;
 
@@ -88,8 +89,7 @@ pub(crate) async fn restore(call: &Call<'_>, user: &str) -> Result<Answer, Error
     Ok(call.message(format!("User '{id}' restored")))
 }
 
-/// The caller inside EXECUTE AS USER and the statement there; the statement itself without one. Whoever may not act
-/// as anybody learns nothing about the account.
+/// The caller inside EXECUTE AS USER and the statement there; the statement itself without one.
 pub(crate) async fn acting<'s>(
     call: &Call<'_>,
     statement: &'s Statement,
@@ -97,6 +97,14 @@ pub(crate) async fn acting<'s>(
     let Statement::ExecuteAs { user, statement } = statement else {
         return Ok((None, statement));
     };
+    let (acting, due_audit) = act_as(call, user).await?;
+    due_audit.write(&call.inner.engine).await?;
+    Ok((Some(acting), statement))
+}
+
+/// The caller as this user, and the line that the audit log must get. Whoever may not act as anybody learns nothing
+/// about the account.
+pub(crate) async fn act_as(call: &Call<'_>, user: &str) -> Result<(Caller, DueAudit), Error> {
     let denied = || Error::PermissionDenied {
         action: format!("execute as user '{user}'"),
     };
@@ -106,7 +114,9 @@ pub(crate) async fn acting<'s>(
         _ => None,
     };
     if account.is_none() && call.caller.role.is_admin() {
-        return Err(Error::UserNotFound { name: user.clone() });
+        return Err(Error::UserNotFound {
+            name: user.to_owned(),
+        });
     }
     // To others a missing account and one that is out of reach give the same answer.
     let Some(account) = account.filter(|account| call.caller.may_act_as(account.role)) else {
@@ -114,13 +124,12 @@ pub(crate) async fn acting<'s>(
         return Err(denied());
     };
     let acting = call.caller.acting_as(account.id.clone(), account.role);
-    Call {
+    let inside = Call {
         caller: &acting,
         ..call.clone()
-    }
-    .audit("EXECUTE_AS", user, "allowed")
-    .await?;
-    Ok((Some(acting), statement))
+    };
+    let record = inside.audit_record("EXECUTE_AS", user, "allowed");
+    Ok((acting, DueAudit::new(record)))
 }
 
 pub(crate) fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> {

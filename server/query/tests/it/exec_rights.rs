@@ -465,6 +465,25 @@ async fn execute_as_is_audited_with_both_names() {
 }
 
 #[tokio::test]
+async fn each_write_as_a_user_is_audited_once_whatever_comes_of_it() {
+    let db = world().await;
+    db.run(&root(), "CREATE TABLE drafts (id INT PRIMARY KEY)")
+        .await;
+    let writes = [
+        ("INSERT INTO drafts VALUES (1)", true),
+        ("INSERT INTO drafts VALUES (1)", false),
+        ("INSERT INTO drafts VALUES ('no number')", false),
+        ("DELETE FROM drafts WHERE id = 2", true),
+    ];
+    for (before, (write, succeeds)) in writes.into_iter().enumerate() {
+        let sql = format!("EXECUTE AS USER 'alice' ({write})");
+        assert_eq!(verdict(&db, &root(), &sql).await.is_ok(), succeeds, "{sql}");
+        let count = "SELECT count(*)::INT FROM system.audit_log WHERE as_user = 'alice'";
+        assert_eq!(db.rows(&root(), count).await, format!("[[{}]]", before + 1));
+    }
+}
+
+#[tokio::test]
 async fn the_audit_log_has_the_address_of_the_client() {
     let db = world().await;
     let request = kalam_link_core::http::SqlRequest {
