@@ -1,4 +1,4 @@
-//! Who sends a request: tokens and passwords to a [`Caller`].
+//! Who sends a request: passwords, tokens, API keys and tokens of OIDC providers to a [`Caller`].
 //!
 //! Accounts, password hashes, lockout and refresh families are the engine's; signatures and what a token says are here.
 //! Every check of a token looks at the account again (in memory), so a changed password or role, a dropped account and
@@ -7,8 +7,10 @@
 pub(crate) mod extract;
 pub(crate) mod jwt;
 mod login;
+pub(crate) mod oidc;
 mod proof;
 pub(crate) mod rate;
+mod sponsor;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -17,7 +19,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use kalam_engine::{Engine, SEEN_STEP_MS};
 use kalam_link_core::ErrorCode;
-use kalam_model::{Caller, Timestamp, UserId, UserRecord};
+use kalam_model::{ApiKey, Caller, Timestamp, UserId, UserRecord};
 use kalam_store::meta;
 use parking_lot::RwLock;
 use quick_cache::sync::Cache;
@@ -25,9 +27,11 @@ use quick_cache::sync::Cache;
 use crate::http::Failure;
 use extract::Authorization;
 use jwt::{Claims, TokenKind, Tokens};
+use oidc::Providers;
 
 pub(crate) use login::Session;
 pub(crate) use proof::Proof;
+pub(crate) use sponsor::{Asked, Sponsor};
 
 /// Tokens whose signature was checked and that need no second check. About 400 bytes each.
 const VERIFIED_MAX: usize = 10_000;
@@ -39,10 +43,48 @@ struct Verified {
     seen_until: AtomicI64,
 }
 
+/// An account that somebody has proved to be.
+pub(crate) struct Access {
+    pub user: Arc<UserRecord>,
+    means: Means,
+}
+
+/// What it was proved by.
+enum Means {
+    Password,
+    /// An access token of this server.
+    Token {
+        verified: Arc<Verified>,
+        /// Of the API key that asked for it.
+        key_expiry: Option<Timestamp>,
+    },
+    Key(Box<ApiKey>),
+    /// A token of an OIDC provider.
+    Provider {
+        expires_at: Timestamp,
+    },
+}
+
+impl Access {
+    fn caller(&self) -> Caller {
+        Caller::new(self.user.id.clone(), self.user.role)
+    }
+
+    /// When the API key expires that it rests on.
+    fn key_expiry(&self) -> Option<Timestamp> {
+        match &self.means {
+            Means::Token { key_expiry, .. } => *key_expiry,
+            Means::Key(key) => key.expires_at,
+            Means::Password | Means::Provider { .. } => None,
+        }
+    }
+}
+
 /// Accounts, tokens and sessions, as requests meet them.
 pub(crate) struct Auth {
     engine: Arc<Engine>,
     tokens: Tokens,
+    providers: Providers,
     verified: Cache<Box<str>, Arc<Verified>>,
     /// Sessions that ended while access tokens of theirs may be in `verified`, and when the last of these expires.
     /// What is older than this process is found in the database, because its tokens are verified anew.
@@ -50,27 +92,42 @@ pub(crate) struct Auth {
 }
 
 impl Auth {
-    pub(crate) fn new(engine: Arc<Engine>, tokens: Tokens) -> Self {
+    pub(crate) fn new(engine: Arc<Engine>, tokens: Tokens, providers: Providers) -> Self {
         Self {
             engine,
             tokens,
+            providers,
             verified: Cache::new(VERIFIED_MAX),
             ended: RwLock::new(HashMap::new()),
         }
     }
 
-    /// The caller of a statement that comes `from` an address: by access token, or by user name and password.
+    /// Must run while the server does.
+    pub(crate) async fn keep_provider_keys(self: Arc<Self>) {
+        self.providers.keep_keys().await;
+    }
+
+    /// The caller of a statement that comes `from` an address.
     pub(crate) async fn caller(
         &self,
         authorization: Option<Authorization<'_>>,
         from: IpAddr,
     ) -> Result<Caller, Failure> {
+        Ok(self.access(authorization, from).await?.caller())
+    }
+
+    /// Who sends a request `from` an address: by a Bearer token, or by user name and password.
+    pub(crate) async fn access(
+        &self,
+        authorization: Option<Authorization<'_>>,
+        from: IpAddr,
+    ) -> Result<Access, Failure> {
         match authorization {
-            Some(Authorization::Bearer(token)) => self.caller_of_token(token),
-            Some(Authorization::Basic { user, password }) => {
-                let user = Box::pin(self.user_of_password(&user, &password, from)).await?;
-                Ok(Caller::new(user.id.clone(), user.role))
-            }
+            Some(Authorization::Bearer(token)) => self.access_of_bearer(token).await,
+            Some(Authorization::Basic { user, password }) => Ok(Access {
+                user: Box::pin(self.user_of_password(&user, &password, from)).await?,
+                means: Means::Password,
+            }),
             Some(Authorization::Malformed) => Err(Failure::new(
                 ErrorCode::InvalidCredentials,
                 "the Authorization header is neither `Bearer <token>` nor `Basic <base64>`",
@@ -82,20 +139,24 @@ impl Auth {
         }
     }
 
-    /// The caller that an access token stands for.
-    pub(crate) fn caller_of_token(&self, token: &str) -> Result<Caller, Failure> {
-        let user = self.user_of_token(token)?;
-        Ok(Caller::new(user.id.clone(), user.role))
+    /// What a Bearer token of any kind stands for. Only that of a provider may have to wait.
+    pub(crate) async fn access_of_bearer(&self, token: &str) -> Result<Access, Failure> {
+        if self.is_of_provider(token) {
+            Box::pin(self.access_of_provider(token)).await
+        } else {
+            self.access_of_own(token)
+        }
     }
 
-    /// The account that an access token stands for.
-    pub(crate) fn user_of_token(&self, token: &str) -> Result<Arc<UserRecord>, Failure> {
-        self.access(token).map(|(user, _)| user)
-    }
-
-    /// The account that an access token stands for, and what the token says.
-    fn access(&self, token: &str) -> Result<(Arc<UserRecord>, Arc<Verified>), Failure> {
+    /// What an access token or an API key of this server stands for.
+    fn access_of_own(&self, token: &str) -> Result<Access, Failure> {
         let now = Timestamp::now();
+        if token.starts_with(ApiKey::PREFIX) {
+            let proved = self.engine.users().verify_api_key(token, now);
+            let (user, key) = proved.map_err(failure_of)?;
+            let means = Means::Key(Box::new(key));
+            return Ok(Access { user, means });
+        }
         let verified = self.verify(token, now)?;
         if verified.claims.kind != TokenKind::Access {
             return Err(Failure::new(
@@ -104,12 +165,20 @@ impl Auth {
             ));
         }
         let user = self.user_of(&verified.claims)?;
+        let key_expiry = match &verified.claims.sponsor {
+            Some(sponsor) => self.check_sponsor(sponsor, now)?,
+            None => None,
+        };
         if verified.seen_until.load(Ordering::Relaxed) <= now.0 {
             let until = now.plus_ms(SEEN_STEP_MS);
             verified.seen_until.store(until.0, Ordering::Relaxed);
             self.engine.users().saw(&user.id, now);
         }
-        Ok((user, verified))
+        let means = Means::Token {
+            verified,
+            key_expiry,
+        };
+        Ok(Access { user, means })
     }
 
     /// The account behind claims that are genuine, if they still hold.

@@ -4,16 +4,19 @@
 
 mod entry;
 mod load;
+mod providers;
 mod proxies;
 mod reference;
 mod setting;
 
 pub use entry::{Entry, Origin};
 pub use load::{ConfigError, Overrides};
+pub use providers::ProviderList;
 pub use proxies::Proxies;
 pub use reference::reference;
 pub use setting::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
 
+pub(crate) use providers::{Audience, KeySource, ProviderSetting};
 use setting::Setting;
 pub(crate) use setting::without_port;
 
@@ -208,6 +211,18 @@ settings! {
         /// How long a session lasts that is not refreshed.
         refresh_seconds: u64 = 604_800,
     }
+    /// Users who sign in with the token of an OpenID Connect provider.
+    oidc: OidcConfig {
+        /// Each with `issuer` and `audience`, and perhaps `jwks_url`, `discovery_url` and `sign_up_prefix`: see
+        /// [sign-in](sign-in.md#providers). In the environment a JSON array.
+        providers: ProviderList = ProviderList::default(),
+        /// How often the keys of a provider are fetched. A key that it has withdrawn holds until then.
+        keys_seconds: u64 = 600,
+        /// The least time between two fetches from one provider, after a failure and for tokens of an unknown key.
+        refetch_ms: u64 = 5_000,
+        /// How long a fetch may take.
+        timeout_ms: u64 = 5_000,
+    }
     /// Browsers.
     security: SecurityConfig {
         /// Origins of pages that may send requests, such as `https://app.example.com`, or `http://localhost:*` for
@@ -325,16 +340,7 @@ impl Config {
             "must be below 1024",
         )?;
         self.check_secrets()?;
-        refuse(
-            self.jwt.access_seconds == 0,
-            "jwt.access_seconds",
-            "must be at least 1",
-        )?;
-        refuse(
-            self.jwt.refresh_seconds < self.jwt.access_seconds,
-            "jwt.refresh_seconds",
-            "must not be less than jwt.access_seconds",
-        )?;
+        self.check_tokens()?;
         refuse(
             self.limits.body_bytes_max == 0,
             "limits.body_bytes_max",
@@ -373,6 +379,27 @@ impl Config {
                 path,
                 "must have at least 32 bytes",
             )?;
+        }
+        Ok(())
+    }
+
+    fn check_tokens(&self) -> Result<(), ConfigError> {
+        refuse(
+            self.jwt.access_seconds == 0,
+            "jwt.access_seconds",
+            "must be at least 1",
+        )?;
+        refuse(
+            self.jwt.refresh_seconds < self.jwt.access_seconds,
+            "jwt.refresh_seconds",
+            "must not be less than jwt.access_seconds",
+        )?;
+        for (value, path) in [
+            (self.oidc.keys_seconds, "oidc.keys_seconds"),
+            (self.oidc.refetch_ms, "oidc.refetch_ms"),
+            (self.oidc.timeout_ms, "oidc.timeout_ms"),
+        ] {
+            refuse(value == 0, path, "must be at least 1")?;
         }
         Ok(())
     }

@@ -38,6 +38,8 @@ pub enum Error {
     },
     #[error("the file {} holds no secret of at least 32 bytes: remove it to have a new one made", path.display())]
     SecretTooShort { path: PathBuf },
+    #[error("there is no HTTP client for OIDC providers: {0}")]
+    ProviderClient(#[source] reqwest_of_object_store::Error),
     #[error("no random numbers from the system")]
     Random,
     #[error("a thread could not be started: {0}")]

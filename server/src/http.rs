@@ -13,6 +13,7 @@ pub(crate) mod openapi;
 pub(crate) mod serve;
 mod sql;
 mod stream;
+mod token;
 mod topics;
 mod unread;
 
@@ -130,6 +131,7 @@ fn documented(
             bytes_max: AUTH_BODY_BYTES_MAX,
             ..sql.bodies
         },
+        rate: parts.rate.clone(),
         origins: Arc::new(config.security.allowed_origins.clone()),
         reach: parts.reach,
     };
@@ -187,6 +189,7 @@ fn auth_routes() -> OpenApiRouter<auth::AuthState> {
         .routes(routes!(auth::login))
         .routes(routes!(auth::refresh))
         .routes(routes!(auth::logout))
+        .routes(routes!(token::token))
         .routes(routes!(auth::me))
         .routes(routes!(auth::status))
         .routes(routes!(auth::setup))

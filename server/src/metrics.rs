@@ -28,7 +28,7 @@ const SECONDS_BUCKETS: [f64; 14] = [
 ];
 
 /// The routes with counters of their own; every other path counts as `none`.
-const ROUTES: [&str; 18] = [
+const ROUTES: [&str; 19] = [
     "/livez",
     "/readyz",
     "/health",
@@ -38,6 +38,7 @@ const ROUTES: [&str; 18] = [
     "/v1/api/auth/login",
     "/v1/api/auth/refresh",
     "/v1/api/auth/logout",
+    "/v1/api/auth/token",
     "/v1/api/auth/me",
     "/v1/api/auth/status",
     "/v1/api/auth/setup",

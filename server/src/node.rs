@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 
 use crate::auth::Auth;
 use crate::auth::jwt::Tokens;
+use crate::auth::oidc::Providers;
 use crate::auth::rate::RateLimit;
 use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
@@ -46,6 +47,7 @@ pub struct Node {
     engine: Arc<Engine>,
     server: Server,
     tidying: JoinHandle<()>,
+    keeping_keys: JoinHandle<()>,
 }
 
 /// The password of root that the first start made.
@@ -109,7 +111,8 @@ impl Node {
     ) -> Result<Self, Error> {
         let first_password = first_start(&engine, config).await?;
         engine.end_presence().await.map_err(Error::Engine)?;
-        let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?));
+        let providers = Providers::new(&config.oidc)?;
+        let auth = Arc::new(Auth::new(Arc::clone(&engine), tokens(config)?, providers));
         let rate = match reach {
             Reach::Loopback => None,
             Reach::Network => NonZeroU32::new(config.limits.statements_per_second)
@@ -126,6 +129,7 @@ impl Node {
             rate.clone(),
             Arc::clone(&metrics),
         ));
+        let keeping_keys = tokio::spawn(Arc::clone(&auth).keep_provider_keys());
         let parts = http::Parts {
             executor: Executor::new(Arc::clone(&engine), limits(config), facts),
             engine: Arc::clone(&engine),
@@ -144,6 +148,7 @@ impl Node {
             engine,
             server,
             tidying,
+            keeping_keys,
         })
     }
 
@@ -164,6 +169,8 @@ impl Node {
         self.server.stop().await;
         self.tidying.abort();
         let _ = self.tidying.await;
+        self.keeping_keys.abort();
+        let _ = self.keeping_keys.await;
         store_last_seen(&self.engine).await;
         close(self.engine).await;
     }

@@ -1,46 +1,53 @@
-// The backend of docs/sdk/users.md, as it stands there.
-import { type ChildProcess, spawn } from "node:child_process";
+// The code of docs/sdk/users.md, as it stands there.
+import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { Auth, createClient } from "../../dist/node.js";
+import { Auth, createClient, type KalamClient } from "../../dist/node.js";
 import { Pages } from "../support/pages.js";
-import { TestServer, until } from "../support/server.js";
+import { binary, TestServer, until } from "../support/server.js";
 
 const page = readFileSync(
   join(import.meta.dirname, "../../../docs/sdk/users.md"),
   "utf8",
 );
-const [, code = ""] = /^```js backend\n(.*?)^```$/ms.exec(page) ?? [];
+const block = (info: string) =>
+  new RegExp(`^\`{3}${info}\n(.*?)^\`{3}$`, "ms").exec(page)?.[1] ?? "";
+const code = block("js backend");
 const origin = "https://app.example.com";
 const keys = await generateKeyPair("RS256");
 
 let server: TestServer;
 let provider: Pages;
 let backend: ChildProcess;
+let key = "";
 let said = "";
 
 beforeAll(async () => {
-  server = await TestServer.start();
-  server.shell(
-    "-c",
-    "CREATE USER 'backend' WITH PASSWORD 'a long random text' ROLE dba",
-  );
-  provider = new Pages(import.meta.dirname, {
+  const documents: Record<string, string> = {
     "/keys": JSON.stringify({ keys: [await exportJWK(keys.publicKey)] }),
-  });
+  };
+  provider = new Pages(import.meta.dirname, documents);
   await provider.start();
+  documents["/.well-known/openid-configuration"] = JSON.stringify({
+    issuer: provider.url,
+    jwks_uri: `${provider.url}/keys`,
+  });
+  const [setting] = JSON.parse(block("json providers"));
+  server = await TestServer.start({
+    KALAMDB_OIDC_PROVIDERS: JSON.stringify([
+      { ...setting, issuer: provider.url },
+    ]),
+  });
+  key = /kalam_\w+/.exec(server.shell("-c", block("sql")))?.[0] ?? "";
   backend = spawn(process.execPath, ["--input-type=module", "--eval", code], {
     cwd: import.meta.dirname,
     env: {
       KALAM_URL: server.url,
-      KALAM_PASSWORD: "a long random text",
+      KALAM_KEY: key,
       SECRET: "s".repeat(32),
       APP_ORIGIN: origin,
-      OIDC_ISSUER: provider.url,
-      OIDC_AUDIENCE: "app",
-      OIDC_KEYS_URL: `${provider.url}/keys`,
       PORT: "0",
     },
     stdio: ["ignore", "pipe", "inherit"],
@@ -73,15 +80,27 @@ async function post(
   });
 }
 
-/** Who a tab is that has the cookie of this answer. */
-async function userOf(signedIn: Response): Promise<unknown> {
+/** Who a client is, which must be the same over HTTP and on its socket. */
+async function userOf(client: KalamClient): Promise<unknown> {
+  try {
+    const row = await client.queryOne("SELECT CURRENT_USER() AS name");
+    await client.connect();
+    const sessions = await client.query("SELECT user_id FROM system.sessions");
+    expect(sessions.rows).toContainEqual({ user_id: row?.name });
+    return row?.name;
+  } finally {
+    await client.disconnect();
+  }
+}
+
+/** A tab that has the cookie of this answer. */
+function tab(signedIn: Response): KalamClient {
   const cookie = signedIn.headers.get("set-cookie")?.split(";")[0];
-  const client = createClient({
+  return createClient({
     url: server.url,
     auth: async () =>
       Auth.jwt(await (await post("/token", "", { cookie })).text()),
   });
-  return (await client.queryOne("SELECT CURRENT_USER() AS name"))?.name;
 }
 
 test("a magic link signs up once, for any number of tabs", async () => {
@@ -89,23 +108,47 @@ test("a magic link signs up once, for any number of tabs", async () => {
   await post("/link", " O'Hara@example.com");
   const link = await printed(/code=(\S+)\n/);
   const signedIn = await post("/redeem", link);
-  expect(await Promise.all([signedIn, signedIn].map(userOf))).toEqual(
+  expect(await Promise.all([signedIn, signedIn].map(tab).map(userOf))).toEqual(
     Array(2).fill("mail:o'hara@example.com"),
   );
   expect((await post("/redeem", link)).status).toBe(401);
   expect((await post("/token", "")).status).toBe(401);
+  expect(
+    (await post("/link", "a@example.com", { origin: "https://example.org" }))
+      .status,
+  ).toBe(401);
 });
 
 test("a provider's token signs in, if it is for this app", async () => {
-  const token = (aud: string) =>
-    new SignJWT({ sub: "42", iss: provider.url, aud })
-      .setProtectedHeader({ alg: "RS256" })
-      .sign(keys.privateKey);
-  const valid = await token("app");
+  const make = new Function(
+    "{ Auth, createClient, url, getProviderToken }",
+    `${block("js provider")} return client;`,
+  );
+  const clientFor = (aud: string): KalamClient =>
+    make({
+      Auth,
+      createClient,
+      url: server.url,
+      getProviderToken: () =>
+        new SignJWT({ sub: "42", iss: provider.url, aud })
+          .setProtectedHeader({ alg: "RS256" })
+          .setExpirationTime("1h")
+          .sign(keys.privateKey),
+    });
   for (const _ of ["signs up", "comes back"])
-    expect(await userOf(await post("/oidc", valid))).toBe("oidc:42");
-  expect((await post("/oidc", await token("another"))).status).toBe(401);
-  expect(
-    (await post("/oidc", valid, { origin: "https://example.org" })).status,
-  ).toBe(401);
+    expect(await userOf(clientFor("my-app"))).toBe("id:42");
+  await expect(userOf(clientFor("another"))).rejects.toMatchObject({
+    code: "INVALID_CREDENTIALS",
+  });
+});
+
+test("an API key is a token to the client and to the shell", async () => {
+  const client = createClient({ url: server.url, auth: Auth.jwt(key) });
+  expect(await userOf(client)).toBe("backend");
+  const printed = execFileSync(
+    join(dirname(binary), "kalam"),
+    ["--url", server.url, "--token", key, "-c", "SELECT CURRENT_USER()"],
+    { encoding: "utf8", env: { HOME: server.folder } },
+  );
+  expect(printed).toContain("backend");
 });

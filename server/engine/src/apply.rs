@@ -4,6 +4,7 @@
 //! Each command runs in a savepoint of the batch, so a rejected one leaves no trace (I3) and each sees those before it.
 //! What is in memory changes last, after everything that can fail.
 
+mod api_key;
 mod ddl;
 mod index;
 pub(crate) mod member_changes;

@@ -1,7 +1,9 @@
 //! Why the engine did not do what it was asked.
 
 use kalam_model::topic::TopicRejection;
-use kalam_model::{Applied, ErrorCode, Namespace, QueryList, TableId, UserId};
+use kalam_model::{
+    ApiKey, Applied, ErrorCode, Namespace, ProviderLink, QueryList, TableId, UserId,
+};
 
 /// One error of the engine.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +103,26 @@ pub enum Error {
     UserPurged(UserId),
     #[error("user 'root' keeps the role system and cannot be dropped")]
     RootRequired,
+    #[error("user 'root' keeps a password: it must be able to sign in without a provider")]
+    RootKeepsPassword,
+    #[error(
+        "the identity needs \"issuer\" and \"subject\", each a text of 1 to {} bytes",
+        ProviderLink::TEXT_BYTES_MAX
+    )]
+    InvalidIdentity,
+    #[error("an account with this issuer and subject already exists: '{user}'")]
+    SubjectTaken { user: String },
+    #[error("a server keeps at most {} API keys: drop one", ApiKey::COUNT_MAX)]
+    TooManyApiKeys,
+    #[error("the time after EXPIRES has passed")]
+    ExpiryPassed,
+    /// Never made, dropped, or with a wrong secret: one answer for all.
+    #[error("invalid API key")]
+    InvalidApiKey,
+    #[error("the API key has expired")]
+    ApiKeyExpired,
+    #[error("the API key has ended, because its account has changed: make a new one")]
+    ApiKeyEnded,
     #[error("weak password: {reason}")]
     WeakPassword { reason: &'static str },
     /// Unknown user, wrong password, or an account that cannot sign in: one answer for all.
@@ -175,10 +197,17 @@ impl Error {
             | Self::UserPurged(_)
             | Self::QueryListFull
             | Self::RootRequired
+            | Self::RootKeepsPassword
+            | Self::InvalidIdentity
+            | Self::TooManyApiKeys
+            | Self::ExpiryPassed
             | Self::StorageInUse { .. }
             | Self::NotDamaged(_)
             | Self::JobEnded(_)
             | Self::WeakPassword { .. } => ErrorCode::InvalidInput,
+            Self::SubjectTaken { .. } => ErrorCode::AlreadyExists,
+            Self::InvalidApiKey | Self::ApiKeyEnded => ErrorCode::InvalidCredentials,
+            Self::ApiKeyExpired => ErrorCode::TokenExpired,
             Self::InvalidCredentials | Self::InvalidRefreshToken => ErrorCode::InvalidCredentials,
             Self::TooManyJobs | Self::AccountLocked { .. } | Self::TooManyLogins { .. } => {
                 ErrorCode::RateLimitExceeded

@@ -3,9 +3,11 @@
 //! Records are read from the database when they are asked for and cached; nothing here grows with the number of users.
 //! Access tokens and their signatures belong to the server.
 
+mod api_key;
 mod lockout;
 mod network;
 mod password;
+mod provider;
 mod session;
 mod turns;
 
@@ -18,6 +20,7 @@ use kalam_model::{
 };
 use kalam_store::{Store, meta};
 
+pub use api_key::NewApiKey;
 pub use lockout::LoginState;
 
 use crate::ddl::{done, unexpected};
@@ -69,6 +72,8 @@ pub struct NewUser {
 #[derive(Clone)]
 pub enum UserChange {
     Password(String),
+    /// Identity at an OIDC provider, as JSON.
+    OAuth(String),
     Role(Role),
     Email(Option<String>),
     Storage(String),
@@ -78,6 +83,7 @@ impl std::fmt::Debug for UserChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Password(_) => f.write_str("Password(…)"),
+            Self::OAuth(_) => f.write_str("OAuth(…)"),
             Self::Role(role) => write!(f, "Role({role})"),
             Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Email(_) => f.write_str("Email(…)"),
@@ -169,7 +175,7 @@ impl Users {
             Credential::Password(password) => Authentication::Password {
                 hash: self.hash_password(&user.id, password).await?,
             },
-            Credential::OAuth(identity) => Authentication::OAuth { identity },
+            Credential::OAuth(identity) => provider::authentication(identity)?,
             Credential::Internal => Authentication::Internal,
         };
         let record = UserRecord {
@@ -192,6 +198,9 @@ impl Users {
             })
             .await?
         {
+            Applied::Rejected(Rejection::Exists { name }) if name != record.id.as_str() => {
+                Err(Error::SubjectTaken { user: name })
+            }
             Applied::Rejected(Rejection::Exists { name }) => {
                 Err(Error::Exists { kind: "user", name })
             }
@@ -223,6 +232,7 @@ impl Users {
                 self.lockout.forget(id);
                 Ok(record)
             }
+            UserChange::OAuth(identity) => self.link(id, identity, now).await,
             UserChange::Role(role) => {
                 self.update(id, |user| {
                     require_active(user)?;
@@ -377,6 +387,7 @@ impl Users {
                 .ok_or_else(|| Error::UserNotFound(id.clone()))?;
             let mut user = UserRecord::clone(&stored);
             change(&mut user)?;
+            provider::end_older_tokens(&stored, &mut user);
             user.revision += 1;
             match self
                 .meta(MetaCommand::PutUser { user: user.clone() })
@@ -384,6 +395,9 @@ impl Users {
             {
                 Applied::Done => return Ok(Arc::new(user)),
                 Applied::Rejected(Rejection::Stale) => {}
+                Applied::Rejected(Rejection::Exists { name }) => {
+                    return Err(Error::SubjectTaken { user: name });
+                }
                 Applied::Rejected(Rejection::Missing { .. }) => {
                     return Err(Error::UserNotFound(id.clone()));
                 }
@@ -409,6 +423,21 @@ fn taken(existing: &UserRecord) -> Error {
             name: existing.id.to_string(),
         }
     }
+}
+
+/// So many random bytes, hexadecimal.
+fn draw_hex<const BYTES: usize>() -> Result<String, Error> {
+    let mut random = [0_u8; BYTES];
+    getrandom::fill(&mut random).map_err(|_| Error::Random)?;
+    Ok(hex(&random))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    halves
+        .map(|half| char::from(DIGITS[usize::from(half)]))
+        .collect()
 }
 
 fn root() -> UserId {

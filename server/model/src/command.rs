@@ -5,6 +5,7 @@
 use kalam_link_core::{SeqId, UserId};
 use serde::{Deserialize, Serialize};
 
+use crate::api_key::ApiKey;
 use crate::group::Slot;
 use crate::index::{IndexDef, IndexEntry, IndexNumber};
 use crate::name::{Namespace, TableId};
@@ -296,11 +297,11 @@ pub enum MetaCommand {
     DropStorage {
         id: String,
     },
-    /// Rejected if the name is taken, also by a deleted account.
+    /// Rejected if the name or the subject at a provider is taken, also by a deleted account.
     CreateUser {
         user: UserRecord,
     },
-    /// Rejected unless the stored revision is `user.revision - 1`.
+    /// Rejected unless the stored revision is `user.revision - 1`, and if another account has its subject.
     PutUser {
         user: UserRecord,
     },
@@ -310,6 +311,13 @@ pub enum MetaCommand {
         id: UserId,
         revision: u32,
         at: Timestamp,
+    },
+    /// Rejected if the name is taken, there are too many keys, or the account has another version.
+    CreateApiKey {
+        key: ApiKey,
+    },
+    DropApiKey {
+        id: String,
     },
     /// When accounts were used last. Leaves their revision alone.
     PutLastSeen {
@@ -424,7 +432,7 @@ pub enum Rejection {
     NeededByPolicy { policy: String, table: TableId },
     /// A rule or limit of topics is in the way.
     Topic(TopicRejection),
-    /// A list of queries has no room.
+    /// A list of queries, or that of API keys, has no room.
     ListFull,
     /// A refresh token was used twice or its account has changed; its family is revoked.
     RefreshReused,

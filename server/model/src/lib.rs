@@ -1,5 +1,6 @@
 //! The nouns of the server: tables, rows, scopes, callers and the replicated commands. No I/O of any kind.
 
+pub mod api_key;
 pub mod caller;
 pub mod change;
 pub mod command;
@@ -21,6 +22,7 @@ pub mod table;
 pub mod topic;
 pub mod user;
 
+pub use api_key::{ApiKey, ApiKeyStatus};
 pub use caller::{Action, Caller, Denied};
 pub use change::{Change, ChangeKind};
 pub use command::{
@@ -46,4 +48,4 @@ pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
     TableOptions, ViewDef, WriteLevel,
 };
-pub use user::{AuditRecord, Authentication, RefreshFamily, UserRecord};
+pub use user::{AuditRecord, Authentication, ProviderLink, RefreshFamily, UserRecord};

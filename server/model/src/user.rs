@@ -33,8 +33,13 @@ pub struct UserRecord {
 pub enum Authentication {
     /// Argon2id hash in PHC string form.
     Password { hash: String },
-    /// Identity of an external provider, as JSON.
-    OAuth { identity: Option<String> },
+    OAuth {
+        /// Identity at an external provider, as the JSON that was given.
+        identity: Option<String>,
+        /// There if that names an issuer. Without it no provider signs the account in.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        link: Option<ProviderLink>,
+    },
     /// Cannot sign in; used by EXECUTE AS only.
     Internal,
 }
@@ -47,6 +52,34 @@ impl Authentication {
             Self::OAuth { .. } => "oauth",
             Self::Internal => "internal",
         }
+    }
+
+    #[must_use]
+    pub const fn link(&self) -> Option<&ProviderLink> {
+        match self {
+            Self::OAuth { link, .. } => link.as_ref(),
+            Self::Password { .. } | Self::Internal => None,
+        }
+    }
+}
+
+/// Who an account is at an OIDC provider. No two accounts have the same issuer and subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProviderLink {
+    pub issuer: String,
+    pub subject: String,
+    /// When the version of the account rose last: tokens that the provider issued before are void.
+    pub changed_at: Option<Timestamp>,
+}
+
+impl ProviderLink {
+    /// Of an issuer and of a subject; OpenID Connect allows no longer subject.
+    pub const TEXT_BYTES_MAX: usize = 255;
+
+    /// What the account is found by.
+    #[must_use]
+    pub fn key(&self) -> (String, String) {
+        (self.issuer.clone(), self.subject.clone())
     }
 }
 

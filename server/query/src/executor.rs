@@ -25,7 +25,9 @@ use crate::result::{self, Answer};
 use crate::select::{Planner, Selection};
 use crate::server_facts::ServerFacts;
 use crate::unsent::UnsentAnswers;
-use crate::{cold_tier, ddl, dml, encode, live, read, saved_queries, topics, transaction, users};
+use crate::{
+    api_keys, cold_tier, ddl, dml, encode, live, read, saved_queries, topics, transaction, users,
+};
 
 /// What a request gave: a result per statement, up to the one that failed.
 #[derive(Debug)]
@@ -366,6 +368,7 @@ impl Call<'_> {
             Statement::AlterUser { user, change } => users::alter(self, user, change).await,
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,
             Statement::RestoreUser { user } => users::restore(self, user).await,
+            Statement::ApiKey(statement) => api_keys::run(self, statement).await,
             Statement::KillLiveQuery { id } => live::kill(self, id).await,
             Statement::KillSession { id } => live::kill_session(self, id).await,
             Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,

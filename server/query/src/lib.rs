@@ -3,6 +3,7 @@
 //! Reads and writes by primary key go straight to the engine ([`point`]), and so do plain queries of few rows ([`direct`]);
 //! everything else is planned by DataFusion. This is the only crate that knows DataFusion.
 
+mod api_keys;
 mod cache;
 mod call;
 mod clauses;

@@ -2,6 +2,7 @@
 //!
 //! Who may not see one gets the same answer as for a table that does not exist.
 
+pub(crate) mod api_keys;
 mod audit_log;
 mod columns;
 mod datatypes;
@@ -69,6 +70,7 @@ const TABLES: &[ServerTable] = &[
     information_schema::COLUMNS,
     information_schema::SCHEMATA,
     information_schema::TABLES,
+    api_keys::TABLE,
     audit_log::TABLE,
     columns::TABLE,
     datatypes::TABLE,

@@ -3,8 +3,10 @@
 //! Only dba and system manage accounts, and nobody one of a higher role than their own: neither by making it nor by
 //! taking it over.
 
+use std::sync::Arc;
+
 use kalam_engine::{Credential, NewUser, UserChange};
-use kalam_model::{Action, Caller, Role, UserId};
+use kalam_model::{Action, Caller, Role, UserId, UserRecord};
 use kalam_sql::statement::{AlterUser, CreateUser, IfExists, NewAuthentication, Statement};
 
 use crate::call::Call;
@@ -42,6 +44,7 @@ pub(crate) async fn alter(
     let id = existing(call, user)?;
     let change = match change {
         AlterUser::Password(password) => UserChange::Password(password.clone()),
+        AlterUser::OAuth(identity) => UserChange::OAuth(identity.clone()),
         AlterUser::Role(role) => {
             require_rank(call, *role)?;
             UserChange::Role(*role)
@@ -142,7 +145,7 @@ pub(crate) fn require_admin(call: &Call<'_>, action: &str) -> Result<(), Error> 
     }
 }
 
-fn require_rank(call: &Call<'_>, role: Role) -> Result<(), Error> {
+pub(crate) fn require_rank(call: &Call<'_>, role: Role) -> Result<(), Error> {
     if role <= call.caller.role {
         Ok(())
     } else {
@@ -152,8 +155,12 @@ fn require_rank(call: &Call<'_>, role: Role) -> Result<(), Error> {
     }
 }
 
-/// An account that is not deleted and that the caller may manage.
 fn existing(call: &Call<'_>, name: &str) -> Result<UserId, Error> {
+    managed(call, name).map(|record| record.id.clone())
+}
+
+/// An account that is not deleted and that the caller may manage.
+pub(crate) fn managed(call: &Call<'_>, name: &str) -> Result<Arc<UserRecord>, Error> {
     let id = user_id(name)?;
     let record = call
         .inner
@@ -164,7 +171,7 @@ fn existing(call: &Call<'_>, name: &str) -> Result<UserId, Error> {
             name: name.to_owned(),
         })?;
     require_rank(call, record.role)?;
-    Ok(id)
+    Ok(record)
 }
 
 /// A name that no account can have is that of a missing one.

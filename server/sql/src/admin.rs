@@ -18,6 +18,8 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
         "ALTER USER",
         "DROP USER",
         "RESTORE USER",
+        "CREATE API KEY",
+        "DROP API KEY",
         "SAVE QUERY",
         "DROP SAVED QUERY",
         "CONSUME",
@@ -83,17 +85,21 @@ fn authentication(input: &mut Input<'_>) -> Result<NewAuthentication, Error> {
         if !matches!(input.token(), Token::SingleQuotedString(_)) {
             return Ok(NewAuthentication::OAuth(None));
         }
-        let identity = input.string("an identity")?;
-        match serde_json::from_str::<serde_json::Value>(&identity) {
-            Ok(serde_json::Value::Object(_)) => Ok(NewAuthentication::OAuth(Some(identity))),
-            _ => Err(Error::invalid(
-                "the identity after OAUTH is not a JSON object",
-            )),
-        }
+        Ok(NewAuthentication::OAuth(Some(read_identity(input)?)))
     } else if input.eat("INTERNAL") {
         Ok(NewAuthentication::Internal)
     } else {
         Err(input.expected("PASSWORD, OAUTH or INTERNAL"))
+    }
+}
+
+fn read_identity(input: &mut Input<'_>) -> Result<String, Error> {
+    let identity = input.string("an identity")?;
+    match serde_json::from_str(&identity) {
+        Ok(Json::Object(_)) => Ok(identity),
+        _ => Err(Error::invalid(
+            "the identity after OAUTH is not a JSON object",
+        )),
     }
 }
 
@@ -135,6 +141,8 @@ pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     }
     let change = if input.eat("PASSWORD") {
         AlterUser::Password(input.string("a password")?)
+    } else if input.eat("OAUTH") {
+        AlterUser::OAuth(read_identity(input)?)
     } else if input.eat("ROLE") {
         AlterUser::Role(read_role(input)?)
     } else if input.eat("EMAIL") {
@@ -142,7 +150,7 @@ pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     } else if input.eat("STORAGE") {
         AlterUser::Storage(crate::storage::id(input)?)
     } else {
-        return Err(input.expected("PASSWORD, ROLE, EMAIL or STORAGE"));
+        return Err(input.expected("PASSWORD, OAUTH, ROLE, EMAIL or STORAGE"));
     };
     Ok(Statement::AlterUser { user, change })
 }
@@ -172,7 +180,7 @@ pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
             table: input.table("the name of a table")?,
         })
     } else {
-        let known = ["API KEYS", "BACKUPS"];
+        let known = ["BACKUPS"];
         match known.into_iter().find(|words| input.eat(words)) {
             Some(what) => unsupported(input, &format!("SHOW {what}")),
             None => Err(input
@@ -222,9 +230,7 @@ pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement
 
 /// Statements that begin with a word of their own and are not built: `what` names the form.
 pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>> {
-    const FORMS: [&str; 16] = [
-        "CREATE API KEY",
-        "DROP API KEY",
+    const FORMS: [&str; 14] = [
         "KILL QUERY",
         "BACKUP DATABASE",
         "RESTORE DATABASE",

@@ -4,6 +4,7 @@
 //! here touches storage, and randomness and time come in through arguments.
 
 mod admin;
+pub mod api_key;
 mod array_params;
 mod coerce;
 mod ddl;

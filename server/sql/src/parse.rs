@@ -294,6 +294,8 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
 fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Error> {
     Ok(if let Some(statement) = crate::storage::statement(input)? {
         Some(Statement::Storage(Box::new(statement)))
+    } else if let Some(statement) = crate::api_key::statement(input)? {
+        Some(Statement::ApiKey(statement))
     } else if let Some(statement) = crate::index::statement(input)? {
         Some(Statement::Index(statement))
     } else if let Some(statement) = crate::policy::statement(input)? {

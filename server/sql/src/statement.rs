@@ -6,6 +6,7 @@ use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};
 use sqlparser::ast;
 
+use crate::api_key::ApiKeyStatement;
 use crate::index::IndexStatement;
 use crate::policy::PolicyStatement;
 use crate::saved_query::SavedQueryStatement;
@@ -116,6 +117,7 @@ pub enum Statement {
     RestoreUser {
         user: String,
     },
+    ApiKey(ApiKeyStatement),
 
     // Live queries.
     Subscribe(Box<Subscription>),
@@ -310,6 +312,7 @@ impl std::fmt::Debug for NewAuthentication {
 #[derive(Clone, PartialEq)]
 pub enum AlterUser {
     Password(String),
+    OAuth(String),
     Role(Role),
     Email(String),
     Storage(String),
@@ -319,6 +322,7 @@ impl std::fmt::Debug for AlterUser {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Password(_) => f.write_str("Password(…)"),
+            Self::OAuth(_) => f.write_str("OAuth(…)"),
             Self::Role(role) => write!(f, "Role({role})"),
             Self::Storage(id) => write!(f, "Storage({id})"),
             Self::Email(_) => f.write_str("Email(…)"),

@@ -1,4 +1,4 @@
-//! Tokens: JSON Web Tokens signed by HMAC-SHA-256, and by nothing else whatever their header says.
+//! The server's own tokens: JSON Web Tokens signed by HMAC-SHA-256, and by nothing else whatever their header says.
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, decode, encode};
@@ -6,6 +6,7 @@ use kalam_link_core::{ErrorCode, Role, UserId};
 use kalam_model::{RefreshFamily, Timestamp, UserRecord};
 use serde::{Deserialize, Serialize};
 
+use super::Sponsor;
 use crate::http::Failure;
 
 /// What a token is good for.
@@ -33,6 +34,9 @@ pub(crate) struct Claims {
     pub exp: u64,
     /// Session and generation: `<family>.<generation>`.
     pub jti: String,
+    /// Who asked for it, if its user did not.
+    #[serde(rename = "act", default, skip_serializing_if = "Option::is_none")]
+    pub sponsor: Option<Sponsor>,
 }
 
 impl Claims {
@@ -46,6 +50,10 @@ impl Claims {
         self.jti
             .split_once('.')
             .and_then(|(_, generation)| generation.parse().ok())
+    }
+
+    pub(crate) fn expires_at(&self) -> Timestamp {
+        Timestamp::from_unix_ms(self.exp.saturating_mul(1_000))
     }
 
     pub(crate) fn check_time(&self, now: Timestamp) -> Result<(), Failure> {
@@ -111,17 +119,27 @@ impl Tokens {
             TokenKind::Access => self.access_expiry(now),
             TokenKind::Refresh => family.expires_at,
         };
-        let claims = Claims {
-            user: user.id.clone(),
-            role: user.role,
-            user_version: user.version,
-            kind,
-            iat: now.unix_ms() / 1_000,
-            exp: expires_at.unix_ms() / 1_000,
-            jti: format!("{}.{}", family.id, family.generation),
-        };
+        self.sign(&claims(kind, user, family, now, expires_at))
+    }
+
+    /// The one token of a session that `sponsor` asked for.
+    pub(crate) fn issue_for(
+        &self,
+        sponsor: Sponsor,
+        user: &UserRecord,
+        family: &RefreshFamily,
+        now: Timestamp,
+    ) -> Result<Issued, Failure> {
+        self.sign(&Claims {
+            sponsor: Some(sponsor),
+            ..claims(TokenKind::Access, user, family, now, family.expires_at)
+        })
+    }
+
+    fn sign(&self, claims: &Claims) -> Result<Issued, Failure> {
+        let expires_at = claims.expires_at();
         let token =
-            encode(&Header::new(Algorithm::HS256), &claims, &self.signing).map_err(|error| {
+            encode(&Header::new(Algorithm::HS256), claims, &self.signing).map_err(|error| {
                 tracing::error!(%error, "a token could not be signed");
                 Failure::new(ErrorCode::InternalError, "internal error")
             })?;
@@ -143,6 +161,25 @@ impl Tokens {
     }
 }
 
+fn claims(
+    kind: TokenKind,
+    user: &UserRecord,
+    family: &RefreshFamily,
+    now: Timestamp,
+    expires_at: Timestamp,
+) -> Claims {
+    Claims {
+        user: user.id.clone(),
+        role: user.role,
+        user_version: user.version,
+        kind,
+        iat: now.unix_ms() / 1_000,
+        exp: expires_at.unix_ms() / 1_000,
+        jti: format!("{}.{}", family.id, family.generation),
+        sponsor: None,
+    }
+}
+
 /// Whole seconds, as tokens count them: what a client is told is what the token says.
 fn after(now: Timestamp, seconds: u64) -> Timestamp {
     let end_s = (now.unix_ms() / 1_000).saturating_add(seconds);
@@ -150,7 +187,7 @@ fn after(now: Timestamp, seconds: u64) -> Timestamp {
 }
 
 /// The year 9999: later times have no RFC 3339 form.
-const SECONDS_MAX: u64 = 253_402_300_799;
+pub(super) const SECONDS_MAX: u64 = 253_402_300_799;
 
 #[cfg(test)]
 mod tests;

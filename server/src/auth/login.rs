@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use kalam_link_core::ErrorCode;
-use kalam_model::{RefreshFamily, Timestamp, UserRecord};
+use kalam_model::{ApiKey, RefreshFamily, Timestamp, UserRecord};
 
 use super::jwt::{Claims, Issued, TokenKind};
 use super::{Auth, failure_of};
@@ -38,6 +38,7 @@ impl Auth {
 
     /// Trades a refresh token for new tokens. One that was traded before ends its session.
     pub(crate) async fn refresh(self: &Arc<Self>, token: &str) -> Result<Session, Failure> {
+        self.require_session(token)?;
         let verified = self.verify(token, Timestamp::now())?;
         let claims = &verified.claims;
         let (TokenKind::Refresh, Some(generation)) = (claims.kind, claims.generation()) else {
@@ -72,6 +73,7 @@ impl Auth {
 
     /// Ends the session of an access or refresh token, also of one that has expired: the session may last longer.
     pub(crate) async fn logout(self: &Arc<Self>, token: &str) -> Result<(), Failure> {
+        self.require_session(token)?;
         let claims = self.tokens.verify(token)?;
         self.check_family(&claims)?;
         // Not `user_of`: whoever was told that the database did not take it may try again.
@@ -81,6 +83,18 @@ impl Auth {
         to_its_end(async move { auth.engine.users().revoke_refresh(claims.family()).await })
             .await
             .map_err(failure_of)
+    }
+
+    /// Says why, where a signature would only be found malformed.
+    fn require_session(&self, token: &str) -> Result<(), Failure> {
+        let message = if token.starts_with(ApiKey::PREFIX) {
+            "an API key has no session: DROP API KEY ends it"
+        } else if self.is_of_provider(token) {
+            "the token of a provider has no session here: the provider renews and ends it"
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(ErrorCode::InvalidCredentials, message))
     }
 
     fn session(
@@ -100,7 +114,9 @@ impl Auth {
 }
 
 /// Waits for `work`, which goes on if nobody waits any more: a client that goes away leaves no session half ended.
-async fn to_its_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+pub(super) async fn to_its_end<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
     match tokio::spawn(work).await {
         Ok(done) => done,
         Err(error) => std::panic::resume_unwind(error.into_panic()),

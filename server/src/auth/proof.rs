@@ -6,7 +6,7 @@ use kalam_engine::live::Identity;
 use kalam_model::{Caller, Timestamp, UserId, UserRecord};
 use kalam_store::meta;
 
-use super::Auth;
+use super::{Access, Auth, Means, Sponsor};
 use crate::http::Failure;
 
 /// What a token or a password has proved.
@@ -14,17 +14,46 @@ pub(crate) struct Proof {
     pub identity: Identity,
     /// The session of the token, with which the proof ends; a password has none.
     pub session: Option<Box<str>>,
+    /// The API key, or who asked for the token: the proof ends with that too.
+    pub sponsor: Option<Box<Sponsor>>,
+    /// When that key expires.
+    pub cut_off_at: Option<Timestamp>,
+}
+
+impl From<Access> for Proof {
+    fn from(access: Access) -> Self {
+        let (expires_at, session, sponsor) = match &access.means {
+            Means::Password => (None, None, None),
+            Means::Token { verified, .. } => {
+                let claims = &verified.claims;
+                let session = Box::from(claims.family());
+                (
+                    Some(claims.expires_at()),
+                    Some(session),
+                    claims.sponsor.clone(),
+                )
+            }
+            Means::Key(key) => (key.expires_at, None, Some(access.as_sponsor())),
+            Means::Provider { expires_at } => (Some(*expires_at), None, None),
+        };
+        Self {
+            identity: identity(&access.user, expires_at),
+            session,
+            sponsor: sponsor.map(Box::new),
+            cut_off_at: access.key_expiry(),
+        }
+    }
 }
 
 impl Auth {
+    /// Of an access token or an API key of this server.
     pub(crate) fn proof_of_token(&self, token: &str) -> Result<Proof, Failure> {
-        let (user, verified) = self.access(token)?;
-        let claims = &verified.claims;
-        let expires_at = Timestamp::from_unix_ms(claims.exp.saturating_mul(1_000));
-        Ok(Proof {
-            identity: identity(&user, Some(expires_at)),
-            session: Some(Box::from(claims.family())),
-        })
+        self.access_of_own(token).map(Proof::from)
+    }
+
+    /// Of the token of a provider too.
+    pub(crate) async fn proof_of_bearer(&self, token: &str) -> Result<Proof, Failure> {
+        self.access_of_bearer(token).await.map(Proof::from)
     }
 
     pub(crate) async fn proof_of_password(
@@ -34,10 +63,8 @@ impl Auth {
         from: IpAddr,
     ) -> Result<Proof, Failure> {
         let user = self.user_of_password(name, password, from).await?;
-        Ok(Proof {
-            identity: identity(&user, None),
-            session: None,
-        })
+        let means = Means::Password;
+        Ok(Proof::from(Access { user, means }))
     }
 
     /// The account as it stands. None if it is gone or the session was ended, or when that cannot be found out.

@@ -21,7 +21,8 @@ use super::serve::Peer;
 use super::{Reach, openapi};
 use crate::auth::extract::{Authorization, authorization, cookie};
 use crate::auth::jwt::Issued;
-use crate::auth::{Auth, Session};
+use crate::auth::rate::RateLimit;
+use crate::auth::{Access, Auth, Session};
 use crate::config::Origins;
 use crate::metrics::Metrics;
 
@@ -34,6 +35,7 @@ pub(crate) struct AuthState {
     pub auth: Arc<Auth>,
     pub metrics: Arc<Metrics>,
     pub bodies: BodyLimits,
+    pub rate: Option<Arc<RateLimit>>,
     pub origins: Arc<Origins>,
     pub reach: Reach,
 }
@@ -111,7 +113,7 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
     }
 }
 
-/// The account of an access token.
+/// The account of an access token, an API key or a provider's token.
 #[utoipa::path(get, path = "/v1/api/auth/me", tag = "auth",
     security(("bearer" = []), ("access_cookie" = [])),
     responses(
@@ -120,8 +122,12 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
     ),
 )]
 pub(crate) async fn me(State(state): State<AuthState>, headers: HeaderMap) -> Response {
-    match token(&headers, &[ACCESS_COOKIE]).and_then(|token| state.auth.user_of_token(token)) {
-        Ok(user) => {
+    let access = match token(&headers, &[ACCESS_COOKIE]) {
+        Ok(token) => state.auth.access_of_bearer(token).await,
+        Err(failure) => Err(failure),
+    };
+    match access {
+        Ok(Access { user, .. }) => {
             let body = MeResponse {
                 user: user_info(&user),
                 admin_ui_access: user.role.is_admin(),
@@ -202,7 +208,7 @@ fn answer_session(state: &AuthState, session: Result<Session, Failure>) -> Respo
     response
 }
 
-fn user_info(user: &UserRecord) -> UserInfo {
+pub(super) fn user_info(user: &UserRecord) -> UserInfo {
     UserInfo {
         id: user.id.clone(),
         username: user.id.to_string(),
@@ -213,7 +219,7 @@ fn user_info(user: &UserRecord) -> UserInfo {
     }
 }
 
-fn rfc3339(time: Timestamp) -> String {
+pub(super) fn rfc3339(time: Timestamp) -> String {
     DateTime::<Utc>::from_timestamp_micros(time.0)
         .unwrap_or_default()
         .to_rfc3339_opts(SecondsFormat::AutoSi, true)

@@ -35,7 +35,7 @@ pub(crate) struct MetricsState {
     (status = 403, body = super::openapi::SqlResponse),
 ))]
 pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) -> Response {
-    if let Err(failure) = check(&state, &headers) {
+    if let Err(failure) = check(&state, &headers).await {
         return failure.answer_sql(0.0);
     }
     let text = state.metrics.render(&state.engine);
@@ -46,7 +46,7 @@ pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) 
         .into_response()
 }
 
-fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure> {
+async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure> {
     // Of a proxy that `server.behind_proxy` does not tell of.
     let is_forwarded = headers.contains_key(FORWARDED) || headers.contains_key(FORWARDED_FOR);
     if state.reach == Reach::Loopback && state.token.is_none() && !is_forwarded {
@@ -62,7 +62,15 @@ fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure> {
         .token
         .as_ref()
         .is_some_and(|token| bool::from(token.as_bytes().ct_eq(given.as_bytes())));
-    if is_token || state.auth.caller_of_token(given)?.role.is_admin() {
+    if is_token
+        || state
+            .auth
+            .access_of_bearer(given)
+            .await?
+            .user
+            .role
+            .is_admin()
+    {
         Ok(())
     } else {
         Err(Failure::new(

@@ -25,6 +25,7 @@ pub(super) mod close {
     pub(in crate::ws) const NOT_UTF8: u16 = 1_007;
     pub(in crate::ws) const TOO_LARGE: u16 = 1_009;
     pub(in crate::ws) const INTERNAL: u16 = 1_011;
+    pub(in crate::ws) const TRY_AGAIN: u16 = 1_013;
 }
 
 /// What a client sent.

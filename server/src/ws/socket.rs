@@ -11,10 +11,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use kalam_engine::Presence;
-use kalam_engine::live::{Conn, Output, Peer};
+use kalam_engine::live::{Conn, Identity, Output, Peer};
+use kalam_link_core::ErrorCode;
 use kalam_link_core::codec::{Frame, decode_client};
 use kalam_link_core::message::{ClientMessage, Compression, Credentials, Protocol, Query};
-use kalam_model::Timestamp;
+use kalam_model::{Timestamp, UserId};
 use kalam_query::{RoundedParams, rounded_params, write_out_rounded};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -28,7 +29,7 @@ use super::gzip;
 use super::jobs::{Done, Jobs};
 use super::outbox::{Outbox, SLICES_MAX};
 use super::{Opening, Sockets};
-use crate::auth::Proof;
+use crate::auth::{Proof, Sponsor};
 use crate::http::Failure;
 use crate::shutdown::Lifecycle;
 
@@ -65,6 +66,8 @@ struct Socket {
     asked: Option<Box<Protocol>>,
     /// Session of the token that authenticated it.
     session: Option<Box<str>>,
+    /// The API key that authenticated it, or who asked for that token.
+    sponsor: Option<Box<Sponsor>>,
     /// Parameters of the last message that are not what was written. No other message is taken before the connection
     /// has handed out the query that it was.
     rounded: Option<Box<RoundedParams>>,
@@ -74,6 +77,8 @@ struct Socket {
     hungry: bool,
     /// Whether the system took no more when something was sent last.
     blocked: bool,
+    /// Whether the queue of the connection has notified, and its events were not taken yet.
+    has_events: bool,
     stopping: bool,
     ended: Option<Ended>,
 }
@@ -141,13 +146,8 @@ impl Opening {
             transport: "websocket",
         };
         let live = self.sockets.engine.live();
-        let mut conn = live.connect(peer, &self.sockets.options, now);
-        let (mut asked, mut session) = (self.protocol.map(Box::new), None);
-        if let Some(proof) = self.proof {
-            session = proof.session;
-            conn.upgraded(proof.identity, asked.take().map(|asked| *asked));
-        }
-        Socket {
+        let conn = live.connect(peer, &self.sockets.options, now);
+        let mut socket = Socket {
             stream,
             reader: Reader::default(),
             outbox: Outbox::default(),
@@ -155,15 +155,23 @@ impl Opening {
             jobs: Jobs::default(),
             address: self.peer.ip(),
             sockets: self.sockets,
-            asked,
-            session,
+            asked: self.protocol.map(Box::new),
+            session: None,
+            sponsor: None,
             rounded: None,
             presence: None,
             hungry: false,
             blocked: false,
+            has_events: false,
             stopping: false,
             ended: None,
+        };
+        if let Some(proof) = self.proof {
+            let identity = socket.rest_on(proof);
+            let asked = socket.asked.take().map(|asked| *asked);
+            socket.conn.upgraded(identity, asked);
         }
+        socket
     }
 }
 
@@ -255,6 +263,11 @@ impl Socket {
         N: Fn() -> E,
     {
         let mut worked = self.stop(cx, waits);
+        if self.ended.is_none() && waits.event.as_mut().poll(cx).is_ready() {
+            waits.event.set((waits.next_event)());
+            self.notified();
+            worked = true;
+        }
         if self.ended.is_some() || self.is_congested() {
             return worked;
         }
@@ -263,13 +276,34 @@ impl Socket {
             self.drain(CONGESTED_BYTES);
             worked = true;
         }
-        if self.ended.is_none() && waits.event.as_mut().poll(cx).is_ready() {
-            waits.event.set((waits.next_event)());
+        if self.ended.is_none() && std::mem::take(&mut self.has_events) {
             self.conn.take_events(Timestamp::now());
             self.drain(CONGESTED_BYTES);
             worked = true;
         }
         worked | (self.may_read() && self.read(cx))
+    }
+
+    /// Events wait while the socket is congested, but not the end of its account: a peer cannot stay by not reading.
+    fn notified(&mut self) {
+        self.has_events = true;
+        if self.conn.take_account_change()
+            && let Some(user) = self.conn.caller().map(|caller| caller.user.clone())
+        {
+            self.recheck(&user);
+            if !self.conn.is_authenticated() {
+                self.drain(usize::MAX);
+            }
+        }
+    }
+
+    fn recheck(&mut self, user: &UserId) {
+        let auth = &self.sockets.auth;
+        let stands = |sponsor: &Sponsor| auth.check_sponsor(sponsor, Timestamp::now()).is_ok();
+        let account = auth
+            .account(user, self.session.as_deref())
+            .filter(|_| self.sponsor.as_deref().is_none_or(stands));
+        self.conn.rechecked(account);
     }
 
     fn is_congested(&self) -> bool {
@@ -476,10 +510,7 @@ impl Socket {
             Output::Send(frame) => self.send(frame, self.conn.compression()),
             Output::SendPlain(frame) => self.send(frame, Compression::None),
             Output::Authenticate(credentials) => self.authenticate(credentials),
-            Output::Recheck(user) => {
-                let account = self.sockets.auth.account(&user, self.session.as_deref());
-                self.conn.rechecked(account);
-            }
+            Output::Recheck(user) => self.recheck(&user),
             Output::Load(job) => self.jobs.load(job, Arc::clone(&self.sockets.loads)),
             Output::Query(query) => self.query(query),
             Output::RefuseQuery { id, error } => {
@@ -508,6 +539,11 @@ impl Socket {
 
     fn authenticate(&mut self, credentials: Credentials) {
         match credentials {
+            Credentials::Jwt { token } if self.sockets.auth.is_of_provider(&token) => {
+                let auth = Arc::clone(&self.sockets.auth);
+                self.jobs
+                    .login(async move { auth.proof_of_bearer(&token).await });
+            }
             Credentials::Jwt { token } => self.proved(self.sockets.auth.proof_of_token(&token)),
             Credentials::Basic { username, password } => {
                 let (auth, from) = (Arc::clone(&self.sockets.auth), self.address);
@@ -520,11 +556,26 @@ impl Socket {
     fn proved(&mut self, proof: Result<Proof, Failure>) {
         match proof {
             Ok(proof) => {
-                self.session = proof.session;
-                self.conn.authenticated(proof.identity);
+                let identity = self.rest_on(proof);
+                self.conn.authenticated(identity);
+            }
+            // Clients give up on credentials that are refused; these could not be looked at.
+            Err(failure) if failure.error.code == ErrorCode::StorageUnavailable => {
+                self.close(close::TRY_AGAIN, &failure.error.message);
             }
             Err(failure) => self.conn.auth_refused(&failure.error.message),
         }
+    }
+
+    /// From here on the socket ends with what the proof does.
+    fn rest_on(&mut self, proof: Proof) -> Identity {
+        if self.sponsor.is_some() || proof.sponsor.is_some() {
+            let account = proof.sponsor.as_ref().map(|sponsor| sponsor.user.clone());
+            self.conn.rest_on(account, proof.cut_off_at);
+        }
+        self.session = proof.session;
+        self.sponsor = proof.sponsor;
+        proof.identity
     }
 
     fn query(&mut self, query: Query) {

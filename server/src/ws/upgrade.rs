@@ -64,7 +64,8 @@ pub(crate) async fn open(
         return no_upgrade("this connection cannot be a WebSocket");
     };
     let on_upgrade = hyper::upgrade::on(&mut request);
-    match admit(&sockets, request.headers(), request.uri()) {
+    let (parts, _) = request.into_parts();
+    match admit(&sockets, &parts.headers, &parts.uri).await {
         Ok((proof, protocol)) => {
             let opening = Opening {
                 sockets,
@@ -95,7 +96,7 @@ fn canonical(peer: SocketAddr) -> SocketAddr {
 }
 
 /// The origin first: a page that may not be here learns nothing about tokens.
-fn admit(
+async fn admit(
     sockets: &Sockets,
     headers: &HeaderMap,
     uri: &Uri,
@@ -103,7 +104,7 @@ fn admit(
     check_origin(sockets, headers)?;
     let protocol = protocol(uri)?;
     let proof = match authorization(headers) {
-        Some(Authorization::Bearer(token)) => Some(sockets.auth.proof_of_token(token)?),
+        Some(Authorization::Bearer(token)) => Some(sockets.auth.proof_of_bearer(token).await?),
         Some(Authorization::Malformed) => {
             return Err(Failure::new(
                 ErrorCode::InvalidCredentials,

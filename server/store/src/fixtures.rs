@@ -319,6 +319,7 @@ fn i11_records_of_the_first_release_are_readable() {
     });
     let oauth = account(Authentication::OAuth {
         identity: Some("{}".into()),
+        link: None,
     });
     let internal = account(Authentication::Internal);
     let seen = UserRecord {

@@ -7,9 +7,9 @@ use std::ops::ControlFlow;
 
 use kalam_link_core::{SeqId, UserId};
 use kalam_model::{
-    AuditRecord, Begun, FileWork, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef, Place,
-    QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment, SliceFolder, StorageDef,
-    TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef, record,
+    ApiKey, AuditRecord, Begun, FileWork, GroupId, IndexDef, IndexNumber, Namespace, NamespaceDef,
+    Place, QueryList, RecordError, RefreshFamily, SavedQuery, Scope, Segment, SliceFolder,
+    StorageDef, TableDef, TableId, TableNumber, Timestamp, UserRecord, ViewDef, record,
 };
 use kalam_segment::lease;
 use serde::de::DeserializeOwned;
@@ -32,6 +32,10 @@ pub const TABLE_HISTORY: Space<(TableNumber, u32), TableDef> = Space::new(4, "ta
 pub const VIEWS: Space<TableId, ViewDef> = Space::new(5, "view");
 /// Accounts by name, also deleted ones.
 pub const USERS: Space<UserId, UserRecord> = Space::new(6, "user");
+/// Accounts of OIDC providers by issuer and subject, also deleted ones.
+pub const SUBJECTS: Space<(String, String), UserId> = Space::new(37, "subject");
+/// API keys by id.
+pub const API_KEYS: Space<str, ApiKey> = Space::new(38, "API key");
 /// Refresh token families by id.
 pub const REFRESH_FAMILIES: Space<str, RefreshFamily> = Space::new(7, "refresh family");
 /// The audit log in order of time. Written by [`append_audit`].

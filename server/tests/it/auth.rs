@@ -1,9 +1,16 @@
-//! Who may come in: passwords, tokens, sessions and the cookies of browsers.
+//! Who may come in: passwords, tokens, API keys, providers, sessions and the cookies of browsers.
 
+mod api_keys;
 mod credentials;
+mod issuer;
 mod lockout;
 mod login;
+mod oidc;
 mod sessions;
+mod slow_reader;
+mod tokens_of_users;
+
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,9 +18,15 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, ROOT_PASSWORD, TestNode, USER_PASSWORD};
+use crate::ws::client::{Client, Ending};
 
 /// Signs the tokens of servers whose tokens a test forges.
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
+
+const INVALID: &str = "INVALID_CREDENTIALS";
+
+/// How a socket ends whose credentials have.
+const ENDED: Ending = Ending(Some(4401));
 
 async fn log_in(node: &TestNode, user: &str) -> Answer {
     let password = if user == "root" {
@@ -71,6 +84,39 @@ async fn sql_with(node: &TestNode, token: &str) -> Answer {
             .json(&json!({"sql": "SELECT CURRENT_USER()"})),
     )
     .await
+}
+
+/// The user that a token stands for, or the code by which it is refused.
+async fn who(node: &TestNode, token: &str) -> String {
+    let answer = sql_with(node, token).await;
+    let user = answer.json()["results"][0]["rows"][0][0].clone();
+    user.as_str().map_or_else(|| answer.code(), str::to_owned)
+}
+
+/// Of a client that asks for no feature, and so is closed for no token's age.
+async fn socket(node: &TestNode, token: &str) -> Client {
+    Client::open_by_token(node, token, Value::Null).await
+}
+
+/// The key that `CREATE API KEY` with these words gives.
+async fn api_key(node: &TestNode, words: &str) -> String {
+    let created = rows(node, &format!("CREATE API KEY {words}")).await;
+    created[0][2].as_str().unwrap().to_owned()
+}
+
+async fn rows(node: &TestNode, sql: &str) -> Value {
+    node.sql_ok("root", sql).await["results"][0]["rows"].take()
+}
+
+/// Fails after longer than any machine takes.
+async fn until(holds: impl AsyncFn() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            tokio::task::yield_now().await;
+        }
+    };
+    let waited = tokio::time::timeout(Duration::from_secs(60), waiting).await;
+    waited.expect("the condition comes true");
 }
 
 /// A token is good for nothing any more.

@@ -165,6 +165,10 @@ const SUPPORTED: &[&str] = &[
     "DROP USER _",
     "DROP USER IF EXISTS _",
     "RESTORE USER _",
+    "ALTER USER _ SET OAUTH _",
+    "CREATE API KEY _ FOR _ EXPIRES _",
+    "DROP API KEY _",
+    "SHOW API KEYS",
     // Types.
     "CREATE … BOOLEAN",
     "CREATE … SMALLINT",
@@ -244,9 +248,6 @@ const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
 
 /// Forms of the language that are answered with `UNSUPPORTED`.
 const UNSUPPORTED: &[&str] = &[
-    "CREATE API KEY _ FOR _ EXPIRES _",
-    "DROP API KEY _",
-    "SHOW API KEYS",
     "KILL QUERY _",
     "BACKUP DATABASE TO _",
     "RESTORE DATABASE FROM _",

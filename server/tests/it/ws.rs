@@ -1,7 +1,7 @@
 //! The WebSocket as its clients meet it: frames, messages, old clients, hostile peers, and who sees what.
 
 mod chaos;
-mod client;
+pub mod client;
 mod cost;
 mod frames;
 mod hostile;

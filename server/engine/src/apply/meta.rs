@@ -5,7 +5,7 @@ use kalam_store::{Batch, meta};
 
 use super::segment::put_storage;
 use super::user::put_last_seen;
-use super::{Applier, Refusal, saved_query};
+use super::{Applier, Refusal, api_key, saved_query};
 
 impl Applier {
     pub(super) fn apply_meta(
@@ -35,6 +35,8 @@ impl Applier {
             M::CreateUser { user } => self.create_user(batch, &user),
             M::PutUser { user } => self.put_user(batch, &user),
             M::PurgeUser { id, revision, at } => self.purge_user(batch, &id, revision, at),
+            M::CreateApiKey { key } => api_key::create(batch, &key),
+            M::DropApiKey { id } => self.drop_api_key(batch, &id),
             M::PutLastSeen { users } => put_last_seen(batch, &users),
             M::PutRefreshFamily { family } => {
                 meta::REFRESH_FAMILIES.put(batch, &family.id, &family);

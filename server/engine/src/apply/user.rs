@@ -1,10 +1,11 @@
 //! Accounts, refresh families and the audit log: the meta group's part.
 
 use kalam_model::{
-    Applied, Authentication, RefreshFamily, Rejection, Timestamp, UserId, UserRecord,
+    Applied, Authentication, ProviderLink, RefreshFamily, Rejection, Timestamp, UserId, UserRecord,
 };
 use kalam_store::{Batch, meta};
 
+use super::api_key::purge_keys_of;
 use super::ddl::missing;
 use super::{Applier, Refusal};
 
@@ -23,6 +24,29 @@ pub(super) fn put_last_seen(
         }
     }
     Ok(Applied::Done)
+}
+
+/// Keeps the subjects equal to what the accounts say, before `user` is stored. The rejection names the account that has
+/// the subject.
+fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), Refusal> {
+    let key_of = |user: &UserRecord| user.authentication.link().map(ProviderLink::key);
+    let before = meta::USERS.get(batch, &user.id)?.as_ref().and_then(key_of);
+    let after = key_of(user);
+    if before == after {
+        return Ok(());
+    }
+    if let Some(key) = before {
+        meta::SUBJECTS.delete(batch, &key);
+    }
+    if let Some(key) = after {
+        if let Some(other) = meta::SUBJECTS.get(batch, &key)? {
+            let name = other.to_string();
+            return Err(Rejection::Exists { name }.into());
+        }
+        batch.use_format_4()?;
+        meta::SUBJECTS.put(batch, &key, &user.id);
+    }
+    Ok(())
 }
 
 impl Applier {
@@ -73,6 +97,7 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         meta::QUERIES.delete_under(batch, id)?;
+        purge_keys_of(batch, id)?;
         let purged = UserRecord {
             email: None,
             authentication: Authentication::Internal,
@@ -85,6 +110,7 @@ impl Applier {
     }
 
     fn store_user(&mut self, batch: &mut Batch, user: &UserRecord) -> Result<Applied, Refusal> {
+        index_subject(batch, user)?;
         meta::USERS.put(batch, &user.id, user);
         self.effects.users.insert(user.id.clone());
         Ok(Applied::Done)

@@ -105,6 +105,8 @@ pub struct Conn {
     queue: Arc<ConnQueue>,
     options: Arc<ConnOptions>,
     access: Access,
+    /// When the access ends, also for a client that cannot renew it.
+    cut_off_at: Option<Timestamp>,
     protocol: Protocol,
     /// Whether the client asked for a protocol at all.
     negotiated: bool,
@@ -136,6 +138,7 @@ impl Conn {
             access: Access::Awaited {
                 until: now.plus_ms(options.auth_timeout_ms),
             },
+            cut_off_at: None,
             live,
             number,
             queue,
@@ -370,6 +373,7 @@ impl Conn {
         [
             Some(silence),
             self.access.deadline(&self.protocol),
+            self.cut_off_at,
             self.subscriptions.deadline(),
         ]
         .into_iter()

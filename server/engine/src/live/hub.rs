@@ -157,6 +157,7 @@ impl Hub {
         let connected = Connected {
             queue: Arc::clone(queue),
             user: None,
+            sponsor: None,
             peer,
             opened_at: now,
         };
@@ -168,6 +169,12 @@ impl Hub {
     pub(crate) fn identify(&self, connection: u64, user: &UserId) {
         if let Some(connected) = self.connections.lock().get_mut(&connection) {
             connected.user = Some(user.clone());
+        }
+    }
+
+    pub(crate) fn set_sponsor(&self, connection: u64, sponsor: Option<UserId>) {
+        if let Some(connected) = self.connections.lock().get_mut(&connection) {
+            connected.sponsor = sponsor;
         }
     }
 
@@ -370,12 +377,9 @@ impl Hub {
             return;
         }
         for connected in self.connections.lock().values() {
-            if connected
-                .user
-                .as_ref()
-                .is_some_and(|user| users.contains(user))
-            {
-                connected.queue.push(Event::UserChanged);
+            let mut accounts = connected.user.iter().chain(&connected.sponsor);
+            if accounts.any(|user| users.contains(user)) {
+                connected.queue.push_user_changed();
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
@@ -75,6 +75,8 @@ pub struct ConnQueue {
     notify: Notify,
     /// When the peer was last heard, milliseconds since 1970.
     heard_ms: AtomicU64,
+    /// Whether an [`Event::UserChanged`] has come since somebody asked.
+    has_user_changed: AtomicBool,
 }
 
 impl ConnQueue {
@@ -85,6 +87,7 @@ impl ConnQueue {
             waiting: Mutex::default(),
             notify: Notify::new(),
             heard_ms: AtomicU64::new(now.unix_ms()),
+            has_user_changed: AtomicBool::new(false),
         }
     }
 
@@ -143,6 +146,16 @@ impl ConnQueue {
         self.notify.notify_one();
     }
 
+    pub(crate) fn push_user_changed(&self) {
+        self.has_user_changed.store(true, Ordering::Release);
+        self.push(Event::UserChanged);
+    }
+
+    /// Whether that has come since the last call, without taking any event.
+    pub(crate) fn take_user_changed(&self) -> bool {
+        self.has_user_changed.swap(false, Ordering::AcqRel)
+    }
+
     /// Everything that waits, in order. Whoever finds [`Event::Overflow`] gets changes again from here on.
     pub(crate) fn take(&self) -> VecDeque<Event> {
         let mut waiting = self.waiting.lock();
@@ -181,6 +194,8 @@ pub(crate) struct Connected {
     pub(crate) queue: Arc<ConnQueue>,
     /// None before authentication.
     pub(crate) user: Option<UserId>,
+    /// The account with which its access ends too.
+    pub(crate) sponsor: Option<UserId>,
     pub(crate) peer: Peer,
     pub(crate) opened_at: Timestamp,
 }

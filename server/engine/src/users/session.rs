@@ -10,7 +10,7 @@ use kalam_store::meta;
 
 use crate::ddl::{done, unexpected};
 use crate::error::Error;
-use crate::users::Users;
+use crate::users::{Users, draw_hex};
 
 /// 128 bits: a family cannot be guessed.
 const FAMILY_BYTES: usize = 16;
@@ -22,10 +22,8 @@ impl Users {
         user: &UserRecord,
         expires_at: Timestamp,
     ) -> Result<RefreshFamily, Error> {
-        let mut random = [0_u8; FAMILY_BYTES];
-        getrandom::fill(&mut random).map_err(|_| Error::Random)?;
         let family = RefreshFamily {
-            id: random.iter().map(|byte| format!("{byte:02x}")).collect(),
+            id: draw_hex::<FAMILY_BYTES>()?,
             user: user.id.clone(),
             user_version: user.version,
             generation: 0,

@@ -9,6 +9,7 @@ mod failure;
 mod live;
 mod model;
 mod replay;
+mod sign_in;
 mod support;
 mod users;
 mod writes;

@@ -10,6 +10,7 @@ use crate::names::World;
 
 /// The key of each table.
 const KEYS: &[(&str, &[&str])] = &[
+    ("api_keys", &["key_id"]),
     ("audit_log", &["audit_id"]),
     (
         "columns",

@@ -28,6 +28,8 @@ pub(super) const TABLE: ServerTable = ServerTable {
         ("deleted_at", DataType::DateTime),
         ("failed_login_attempts", DataType::BigInt),
         ("locked_until", DataType::DateTime),
+        ("oauth_issuer", DataType::Text),
+        ("oauth_subject", DataType::Text),
     ],
     rows: Rows::Pages(open),
 };
@@ -45,6 +47,7 @@ fn open(world: &World<'_>) -> Open {
 fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
     let login = engine.users().login_state(&user.id, now);
     let last_seen = engine.users().last_seen(&user);
+    let link = user.authentication.link();
     vec![
         text(user.id.as_str()),
         text(user.id.as_str()),
@@ -59,5 +62,7 @@ fn row(user: UserRecord, engine: &Engine, now: Timestamp) -> Vec<Value> {
         optional_time(user.deleted_at),
         number(login.failed_attempts),
         optional_time(login.locked_until),
+        optional_text(link.map(|link| &link.issuer)),
+        optional_text(link.map(|link| &link.subject)),
     ]
 }

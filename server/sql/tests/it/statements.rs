@@ -563,12 +563,6 @@ fn live_queries() {
 #[test]
 fn what_is_not_built_is_named() {
     for (text, what) in [
-        (
-            "CREATE API KEY 'k' FOR 'u' EXPIRES '2030-01-01'",
-            "CREATE API KEY",
-        ),
-        ("DROP API KEY 'k'", "DROP API KEY"),
-        ("SHOW API KEYS", "SHOW API KEYS"),
         ("KILL QUERY 'x'", "KILL QUERY"),
         ("BACKUP DATABASE TO '/x'", "BACKUP DATABASE"),
         ("RESTORE DATABASE FROM '/x'", "RESTORE DATABASE"),

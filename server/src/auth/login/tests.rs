@@ -5,10 +5,16 @@ use kalam_store::{Store, StoreOptions, meta};
 use tempfile::TempDir;
 
 use super::super::jwt::Tokens;
+use super::super::oidc::Providers;
 use super::*;
+use crate::config::OidcConfig;
 
 const PASSWORD: &str = "root-password-of-tests";
 const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+fn no_providers() -> Providers {
+    Providers::new(&OidcConfig::default()).unwrap()
+}
 
 /// A session of root.
 async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
@@ -20,9 +26,13 @@ async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
         .first_start(Some(PASSWORD.to_owned()), Timestamp::now())
         .await
         .unwrap();
-    let auth = Arc::new(Auth::new(engine, Tokens::new(&[7; 32], 3_600, 7_200)));
+    let auth = Arc::new(Auth::new(
+        engine,
+        Tokens::new(&[7; 32], 3_600, 7_200),
+        no_providers(),
+    ));
     let session = auth.login("root", PASSWORD, HOME).await.unwrap();
-    assert!(auth.caller_of_token(&session.access.token).is_ok());
+    assert!(auth.access_of_own(&session.access.token).is_ok());
     (folder, auth, session)
 }
 
@@ -34,14 +44,15 @@ async fn a_logout_holds_for_tokens_that_outlive_those_of_today() {
     let today = Arc::new(Auth::new(
         Arc::clone(&auth.engine),
         Tokens::new(&[7; 32], 0, 7_200),
+        no_providers(),
     ));
-    assert!(today.caller_of_token(token).is_ok());
+    assert!(today.access_of_own(token).is_ok());
     today.logout(token).await.unwrap();
-    assert!(today.caller_of_token(token).is_err());
+    assert!(today.access_of_own(token).is_err());
     while !today.ended.read().is_empty() {
         today.tidy();
     }
-    assert!(today.caller_of_token(token).is_err());
+    assert!(today.access_of_own(token).is_err());
 }
 
 fn is_revoked(auth: &Auth, token: &str) -> bool {
@@ -58,7 +69,7 @@ async fn a_logout_ends_the_session_also_if_its_client_goes_away() {
     let token = &session.access.token;
     let begun = auth.logout(token).now_or_never();
     assert!(begun.is_none(), "the client does not wait for the disk");
-    assert!(auth.caller_of_token(token).is_err());
+    assert!(auth.access_of_own(token).is_err());
     while !is_revoked(&auth, token) {
         tokio::task::yield_now().await;
     }
@@ -68,10 +79,10 @@ async fn a_logout_ends_the_session_also_if_its_client_goes_away() {
 async fn a_reused_refresh_token_ends_the_session_also_if_its_client_goes_away() {
     let (_folder, auth, first) = logged_in().await;
     let second = auth.refresh(&first.refresh.token).await.unwrap();
-    assert!(auth.caller_of_token(&second.access.token).is_ok());
+    assert!(auth.access_of_own(&second.access.token).is_ok());
     let begun = auth.refresh(&first.refresh.token).now_or_never();
     assert!(begun.is_none(), "the client does not wait for the disk");
-    while auth.caller_of_token(&second.access.token).is_ok() {
+    while auth.access_of_own(&second.access.token).is_ok() {
         tokio::task::yield_now().await;
     }
     assert!(is_revoked(&auth, &second.access.token));

@@ -19,6 +19,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("POST", "/v1/api/auth/login"),
     ("POST", "/v1/api/auth/refresh"),
     ("POST", "/v1/api/auth/logout"),
+    ("POST", "/v1/api/auth/token"),
     ("GET", "/v1/api/auth/me"),
     ("GET", "/v1/api/auth/status"),
     ("POST", "/v1/api/auth/setup"),

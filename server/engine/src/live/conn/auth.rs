@@ -3,7 +3,7 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::{Authenticate, Feature, Protocol, ServerMessage};
-use kalam_model::{Caller, Timestamp};
+use kalam_model::{Caller, Timestamp, UserId};
 
 use super::{Conn, Output, close};
 
@@ -105,6 +105,20 @@ impl Conn {
         }
     }
 
+    /// Says what the credentials that come next rest on: another account, whose changes ask for a
+    /// [`Recheck`](Output::Recheck) too, and a time at which the connection ends whatever its client can do.
+    pub fn rest_on(&mut self, sponsor: Option<UserId>, cut_off_at: Option<Timestamp>) {
+        self.live.hub.set_sponsor(self.number, sponsor);
+        self.cut_off_at = cut_off_at;
+    }
+
+    /// Whether an account that the connection rests on has changed since the last call. For a driver whose peer does
+    /// not read, and that so takes no events.
+    #[must_use]
+    pub fn take_account_change(&self) -> bool {
+        self.queue.take_user_changed()
+    }
+
     /// The credentials are wrong, or may not be tried.
     pub fn auth_refused(&mut self, message: &str) {
         if !self.access.is_closed() {
@@ -158,11 +172,20 @@ impl Conn {
             Some(account) if account.user_version == identity.user_version => {
                 identity.caller = account.caller;
             }
-            _ => self.close(close::UNAUTHENTICATED, "the account has changed"),
+            _ => self.cut_off("the account has changed"),
         }
     }
 
+    /// Closes without sending what waits: that may have been committed after the right to it had ended.
+    fn cut_off(&mut self, reason: &str) {
+        self.output.clear();
+        self.close(close::UNAUTHENTICATED, reason);
+    }
+
     pub(super) fn auth_timer(&mut self, now: Timestamp) {
+        if self.cut_off_at.is_some_and(|end| now >= end) {
+            return self.cut_off("the API key has expired");
+        }
         let expires = self.protocol.has(Feature::AuthExpiring);
         match &mut self.access {
             Access::Awaited { until } if now >= *until => {

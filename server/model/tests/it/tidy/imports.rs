@@ -99,6 +99,7 @@ const TABLE: [Allowed; 12] = [
             "tower",
             "tower-http",
             "rust-embed",
+            "reqwest",
             "clap",
             "arrow",
             "tokio",

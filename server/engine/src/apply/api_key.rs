@@ -1,0 +1,47 @@
+//! API keys come and go.
+
+use kalam_model::{ApiKey, Applied, Rejection, UserId};
+use kalam_store::{Batch, meta};
+
+use super::ddl::missing;
+use super::{Applier, Refusal};
+
+pub(super) fn create(batch: &mut Batch, key: &ApiKey) -> Result<Applied, Refusal> {
+    let account = meta::USERS.get(batch, &key.user)?;
+    if account.is_none_or(|account| account.version != key.user_version) {
+        return Err(Rejection::Stale.into());
+    }
+    let keys = meta::API_KEYS.all(batch)?;
+    if keys.iter().any(|other| other.name == key.name) {
+        let name = key.name.clone();
+        return Err(Rejection::Exists { name }.into());
+    }
+    if keys.iter().any(|other| other.id == key.id) {
+        return Err(Rejection::Stale.into());
+    }
+    if keys.len() >= ApiKey::COUNT_MAX {
+        return Err(Rejection::ListFull.into());
+    }
+    batch.use_format_4()?;
+    meta::API_KEYS.put(batch, &key.id, key);
+    Ok(Applied::Done)
+}
+
+pub(super) fn purge_keys_of(batch: &mut Batch, user: &UserId) -> Result<(), Refusal> {
+    for key in meta::API_KEYS.all(batch)? {
+        if key.user == *user {
+            meta::API_KEYS.delete(batch, &key.id);
+        }
+    }
+    Ok(())
+}
+
+impl Applier {
+    pub(super) fn drop_api_key(&mut self, batch: &mut Batch, id: &str) -> Result<Applied, Refusal> {
+        let key = meta::API_KEYS.get(batch, id)?.ok_or_else(|| missing(&id))?;
+        meta::API_KEYS.delete(batch, id);
+        // Sockets that rest on the key end with it.
+        self.effects.users.insert(key.user);
+        Ok(Applied::Done)
+    }
+}

@@ -1,0 +1,119 @@
+//! API keys: drawn here, given out once, and kept as a hash.
+//!
+//! A key reads `kalam_<id>_<secret>`. The secret has 256 random bits, so a fast hash protects it as well as a slow one.
+
+use std::sync::Arc;
+
+use kalam_model::{
+    ApiKey, ApiKeyStatus, Applied, MetaCommand, Rejection, Timestamp, UserId, UserRecord,
+};
+use kalam_store::meta;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+
+use super::{Users, draw_hex, hex};
+use crate::ddl::done;
+use crate::error::Error;
+
+const ID_BYTES: usize = 8;
+const SECRET_BYTES: usize = 32;
+
+/// Names the thing in errors.
+const KIND: &str = "API key";
+
+/// A key to be made.
+#[derive(Clone, Debug)]
+pub struct NewApiKey {
+    pub name: String,
+    pub created_by: UserId,
+    pub expires_at: Option<Timestamp>,
+}
+
+impl Users {
+    /// Makes a key for the account as it is in `user`, and returns its text: this once.
+    pub async fn create_api_key(
+        &self,
+        user: &UserRecord,
+        new: NewApiKey,
+        now: Timestamp,
+    ) -> Result<String, Error> {
+        if new.expires_at.is_some_and(|end| end <= now) {
+            return Err(Error::ExpiryPassed);
+        }
+        let id = draw_hex::<ID_BYTES>()?;
+        let text = format!("{}{id}_{}", ApiKey::PREFIX, draw_hex::<SECRET_BYTES>()?);
+        let key = ApiKey {
+            id,
+            name: new.name,
+            user: user.id.clone(),
+            user_version: user.version,
+            hash: hash(&text),
+            created_at: now,
+            created_by: new.created_by,
+            expires_at: new.expires_at,
+        };
+        match self.meta(MetaCommand::CreateApiKey { key }).await? {
+            Applied::Rejected(Rejection::Exists { name }) => {
+                Err(Error::Exists { kind: KIND, name })
+            }
+            Applied::Rejected(Rejection::Stale) => Err(Error::Conflict),
+            Applied::Rejected(Rejection::ListFull) => Err(Error::TooManyApiKeys),
+            other => done(other).map(|()| text),
+        }
+    }
+
+    /// Ends the key, with the sockets that it opened and the tokens that it asked for.
+    pub async fn drop_api_key(&self, key: &ApiKey) -> Result<(), Error> {
+        let id = key.id.clone();
+        match self.meta(MetaCommand::DropApiKey { id }).await? {
+            Applied::Rejected(Rejection::Missing { .. }) => Err(not_found(&key.name)),
+            other => done(other),
+        }
+    }
+
+    pub fn api_key_by_name(&self, name: &str) -> Result<ApiKey, Error> {
+        let keys = meta::API_KEYS.all(&self.store.snapshot())?;
+        let found = keys.into_iter().find(|key| key.name == name);
+        found.ok_or_else(|| not_found(name))
+    }
+
+    pub fn api_key_by_id(&self, id: &str) -> Result<Option<ApiKey>, Error> {
+        Ok(meta::API_KEYS.get(&self.store.snapshot(), id)?)
+    }
+
+    /// Signs in by the text of a key.
+    pub fn verify_api_key(
+        &self,
+        text: &str,
+        now: Timestamp,
+    ) -> Result<(Arc<UserRecord>, ApiKey), Error> {
+        let (id, _) = text
+            .strip_prefix(ApiKey::PREFIX)
+            .and_then(|rest| rest.split_once('_'))
+            .ok_or(Error::InvalidApiKey)?;
+        let key = self
+            .api_key_by_id(id)?
+            .filter(|key| key.hash.as_bytes().ct_eq(hash(text).as_bytes()).into())
+            .ok_or(Error::InvalidApiKey)?;
+        let user = self.active(&key.user)?.ok_or(Error::ApiKeyEnded)?;
+        match key.status(Some(&user), now) {
+            ApiKeyStatus::Active => {
+                self.saw(&user.id, now);
+                Ok((user, key))
+            }
+            ApiKeyStatus::Expired => Err(Error::ApiKeyExpired),
+            ApiKeyStatus::Ended => Err(Error::ApiKeyEnded),
+        }
+    }
+}
+
+fn hash(text: &str) -> String {
+    hex(&Sha256::digest(text.as_bytes()))
+}
+
+fn not_found(name: &str) -> Error {
+    Error::NotFound {
+        kind: KIND,
+        name: name.to_owned(),
+    }
+}

@@ -1,0 +1,197 @@
+//! Users of OIDC providers: a provider's token is a Bearer token like the server's own.
+//!
+//! ```text
+//! token ── iss ──> Provider ── Keys ──> signature ──> aud, nbf, exp ──> issuer + sub ──> account
+//! ```
+//!
+//! A token only chooses among the providers of the configuration: no address and no key is ever taken from one. The
+//! server sends nobody to a provider's login page; that is the application's part.
+
+mod fetch;
+mod jwks;
+mod keys;
+mod token;
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use kalam_engine::{Credential, Engine, NewUser};
+use kalam_link_core::ErrorCode;
+use kalam_model::{AuditRecord, Role, Timestamp, UserId, UserRecord};
+use quick_cache::sync::Cache;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use super::login::to_its_end;
+use super::{Access, Auth, Means, VERIFIED_MAX, failure_of};
+use crate::config::{OidcConfig, ProviderSetting};
+use crate::error::Error;
+use crate::http::Failure;
+use keys::{Edition, Keys};
+use token::{Claims, Signed};
+
+/// The providers of the configuration.
+pub(crate) struct Providers {
+    all: Vec<Provider>,
+    /// By the SHA-256 of the token, which may be long.
+    verified: Cache<[u8; 32], Arc<Verified>>,
+}
+
+struct Provider {
+    setting: ProviderSetting,
+    keys: Keys,
+}
+
+/// A token whose signature and audience were checked.
+struct Verified {
+    /// Place among all.
+    provider: usize,
+    /// The keys that verified it: with other ones it is verified anew.
+    edition: Edition,
+    claims: Claims,
+}
+
+impl Providers {
+    /// Fetches nothing: [`keep_keys`](Self::keep_keys) does.
+    pub(crate) fn new(config: &OidcConfig) -> Result<Self, Error> {
+        let provider = |setting: &ProviderSetting| {
+            Ok(Provider {
+                keys: Keys::new(setting, config).map_err(Error::ProviderClient)?,
+                setting: setting.clone(),
+            })
+        };
+        let all = config.providers.iter().map(provider);
+        Ok(Self {
+            all: all.collect::<Result<_, Error>>()?,
+            verified: Cache::new(VERIFIED_MAX),
+        })
+    }
+
+    /// Keeps the keys of all providers fresh. Must run as long as tokens are verified.
+    pub(crate) async fn keep_keys(&self) {
+        join_all(self.all.iter().map(|provider| provider.keys.keep())).await;
+    }
+
+    /// A token that is a provider's and for this server. May wait for keys.
+    async fn verify(&self, token: &str) -> Result<Arc<Verified>, Failure> {
+        let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
+        if let Some(known) = self.verified.get(&digest)
+            && self.all[known.provider].keys.edition() == known.edition
+        {
+            return Ok(known);
+        }
+        let (signed, claims) = Signed::read(token)?;
+        let mut issuers = self.all.iter().map(|provider| &provider.setting.issuer);
+        let place = issuers
+            .position(|issuer| *issuer == claims.issuer)
+            .ok_or_else(|| refused("the issuer of the token is not among `oidc.providers`"))?;
+        let provider = &self.all[place];
+        let edition = provider.keys.verify(&signed).await?;
+        claims.check_audience(&provider.setting.audiences)?;
+        let verified = Arc::new(Verified {
+            provider: place,
+            edition,
+            claims,
+        });
+        self.verified.insert(digest, Arc::clone(&verified));
+        Ok(verified)
+    }
+}
+
+impl Auth {
+    /// Whether it is for providers to say what the token is worth.
+    pub(crate) fn is_of_provider(&self, token: &str) -> bool {
+        !self.providers.all.is_empty()
+            && !self.verified.contains_key(token)
+            && token::is_asymmetric(token)
+    }
+
+    pub(super) async fn access_of_provider(&self, token: &str) -> Result<Access, Failure> {
+        let verified = self.providers.verify(token).await?;
+        let (claims, now) = (&verified.claims, Timestamp::now());
+        claims.check_time(now)?;
+        let user = match self.user_of_subject(claims)? {
+            Some(user) => user,
+            None => {
+                let setting = &self.providers.all[verified.provider].setting;
+                self.sign_up(setting, claims).await?
+            }
+        };
+        if user.deleted_at.is_some() {
+            return Err(no_account());
+        }
+        let changed_at = user.authentication.link().and_then(|link| link.changed_at);
+        if changed_at.is_some_and(|at| claims.is_older_than(at)) {
+            return Err(refused(
+                "the account has changed since the token was issued: get a new one from the provider",
+            ));
+        }
+        self.engine.users().saw(&user.id, now);
+        let expires_at = claims.expires_at();
+        Ok(Access {
+            user,
+            means: Means::Provider { expires_at },
+        })
+    }
+
+    fn user_of_subject(&self, claims: &Claims) -> Result<Option<Arc<UserRecord>>, Failure> {
+        let users = self.engine.users();
+        let user = users.of_subject(&claims.issuer, &claims.subject);
+        user.map_err(failure_of)
+    }
+
+    /// Makes the account of a subject that has none, if the configuration says so.
+    async fn sign_up(
+        &self,
+        setting: &ProviderSetting,
+        claims: &Claims,
+    ) -> Result<Arc<UserRecord>, Failure> {
+        let prefix = setting.sign_up_prefix.as_ref().ok_or_else(no_account)?;
+        let id = UserId::new(format!("{prefix}{}", claims.subject))
+            .ok_or_else(|| refused("the subject of the token cannot be part of a user name"))?;
+        let identity = json!({"issuer": claims.issuer, "subject": claims.subject});
+        let user = NewUser {
+            id,
+            role: Role::User,
+            email: None,
+            credential: Credential::OAuth(Some(identity.to_string())),
+        };
+        match to_its_end(create(Arc::clone(&self.engine), user)).await {
+            // Another request of the same user was faster, or the name is that of somebody else's account.
+            Err(error) if error.code() == ErrorCode::AlreadyExists => {
+                let user = self.user_of_subject(claims)?;
+                user.ok_or_else(|| refused("the name that the new account would get is taken"))
+            }
+            other => other.map_err(failure_of),
+        }
+    }
+}
+
+async fn create(
+    engine: Arc<Engine>,
+    user: NewUser,
+) -> Result<Arc<UserRecord>, kalam_engine::Error> {
+    let at = Timestamp::now();
+    let user = engine.users().create(user, at).await?;
+    let record = AuditRecord {
+        at,
+        actor: user.id.clone(),
+        as_user: None,
+        action: "SIGN_UP".to_owned(),
+        target: user.id.to_string(),
+        result: "success".to_owned(),
+        details: user.authentication.link().map(|link| link.issuer.clone()),
+        request_id: None,
+        address: None,
+    };
+    engine.audit(record).await?;
+    Ok(user)
+}
+
+fn no_account() -> Failure {
+    refused("no account has the issuer and subject of the token")
+}
+
+fn refused(message: &str) -> Failure {
+    Failure::new(ErrorCode::InvalidCredentials, message)
+}

@@ -1,0 +1,125 @@
+//! Asks a provider for its keys: at the address of the configuration, or where its discovery document says.
+
+use std::time::Duration;
+
+// The HTTP client that the server has anyway, for buckets.
+use reqwest_of_object_store::{self as reqwest, Client, StatusCode, Url, redirect};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+
+use super::jwks::Key;
+use crate::config::{KeySource, ProviderSetting};
+
+/// Of a discovery document or a key set, which have a few KB.
+const DOCUMENT_BYTES_MAX: usize = 256 << 10;
+
+/// A token without `kid` is tried with each.
+const KEYS_MAX: usize = 64;
+
+/// Why there are no keys. For the log: clients are told less.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FetchError {
+    #[error("the request failed")]
+    Request(#[from] reqwest::Error),
+    #[error("no answer within {} ms", .0.as_millis())]
+    Timeout(Duration),
+    #[error("{url} answered {status}")]
+    Status { url: String, status: StatusCode },
+    #[error("{url} has more than {DOCUMENT_BYTES_MAX} bytes")]
+    TooLarge { url: String },
+    #[error("{url} is not the JSON document that belongs there")]
+    Malformed { url: String },
+    #[error("the discovery document is that of another issuer")]
+    OtherIssuer,
+    #[error("`jwks_uri` of the discovery document is not as well protected as the document")]
+    UnsafeAddress,
+    #[error("the key set has more than {KEYS_MAX} keys")]
+    TooManyKeys,
+}
+
+#[derive(Deserialize)]
+struct Discovery {
+    issuer: String,
+    jwks_uri: String,
+}
+
+#[derive(Deserialize)]
+struct KeySet {
+    keys: Vec<Json>,
+}
+
+/// Where the keys of one provider come from.
+pub(super) struct Source {
+    client: Client,
+    pub issuer: String,
+    keys: KeySource,
+    timeout: Duration,
+}
+
+impl Source {
+    pub(super) fn new(setting: &ProviderSetting, timeout: Duration) -> reqwest::Result<Self> {
+        let mut client = Client::builder()
+            .user_agent(concat!("kalamdb/", env!("CARGO_PKG_VERSION")))
+            .redirect(redirect::Policy::none())
+            .pool_max_idle_per_host(0);
+        if !is_encrypted(setting.keys.url()) {
+            // What is not encrypted stays on this machine.
+            client = client.no_proxy();
+        }
+        Ok(Self {
+            client: client.build()?,
+            issuer: setting.issuer.clone(),
+            keys: setting.keys.clone(),
+            timeout,
+        })
+    }
+
+    pub(super) async fn fetch(&self) -> Result<Vec<Key>, FetchError> {
+        let fetched = tokio::time::timeout(self.timeout, self.read_keys()).await;
+        fetched.map_err(|_| FetchError::Timeout(self.timeout))?
+    }
+
+    async fn read_keys(&self) -> Result<Vec<Key>, FetchError> {
+        let url = match &self.keys {
+            KeySource::Jwks(url) => url.clone(),
+            KeySource::Discovery(url) => self.discover(url).await?,
+        };
+        let KeySet { keys } = self.document(&url).await?;
+        if keys.len() > KEYS_MAX {
+            return Err(FetchError::TooManyKeys);
+        }
+        Ok(keys.iter().filter_map(Key::read).collect())
+    }
+
+    async fn discover(&self, url: &Url) -> Result<Url, FetchError> {
+        let Discovery { issuer, jwks_uri } = self.document(url).await?;
+        if issuer != self.issuer {
+            return Err(FetchError::OtherIssuer);
+        }
+        let is_safe =
+            |keys: &Url| keys.origin() == url.origin() || (is_encrypted(url) && is_encrypted(keys));
+        let keys = Url::parse(&jwks_uri).ok().filter(is_safe);
+        keys.ok_or(FetchError::UnsafeAddress)
+    }
+
+    async fn document<T: DeserializeOwned>(&self, url: &Url) -> Result<T, FetchError> {
+        let mut answer = self.client.get(url.clone()).send().await?;
+        let (url, status) = (url.to_string(), answer.status());
+        if status != StatusCode::OK {
+            return Err(FetchError::Status { url, status });
+        }
+        let mut body = Vec::new();
+        while let Some(chunk) = answer.chunk().await? {
+            if body.len() + chunk.len() > DOCUMENT_BYTES_MAX {
+                return Err(FetchError::TooLarge { url });
+            }
+            body.extend_from_slice(&chunk);
+        }
+        serde_json::from_slice(&body).map_err(|_| FetchError::Malformed { url })
+    }
+}
+
+fn is_encrypted(url: &Url) -> bool {
+    url.scheme() == "https"
+}

@@ -1,0 +1,107 @@
+//! The public keys in a JSON Web Key Set (RFC 7517).
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD_INDIFFERENT as BASE64;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, crypto};
+use serde::Deserialize;
+use serde_json::Value as Json;
+
+use super::token::Signed;
+
+/// 2,048 bits.
+const RSA_BYTES_MIN: usize = 256;
+
+/// First byte of a point of which both coordinates follow (SEC 1).
+const UNCOMPRESSED: u8 = 4;
+
+/// A key that verifies signatures.
+pub(super) struct Key {
+    id: Option<String>,
+    /// Those that fit its kind, or the one of them that it names.
+    algorithms: Vec<Algorithm>,
+    public: DecodingKey,
+}
+
+#[derive(Deserialize)]
+struct Jwk {
+    kty: String,
+    kid: Option<String>,
+    alg: Option<Algorithm>,
+    #[serde(rename = "use")]
+    purpose: Option<String>,
+    key_ops: Option<Vec<String>>,
+    crv: Option<String>,
+    n: Option<String>,
+    e: Option<String>,
+    x: Option<String>,
+    y: Option<String>,
+}
+
+impl Key {
+    /// None for keys of other kinds and purposes, which a set may have beside ours, and for weak ones.
+    pub(super) fn read(jwk: &Json) -> Option<Self> {
+        let jwk = Jwk::deserialize(jwk).ok()?;
+        let verifies = |operations: &Vec<String>| operations.iter().any(|one| one == "verify");
+        if jwk.purpose.as_ref().is_some_and(|purpose| purpose != "sig")
+            || !jwk.key_ops.as_ref().is_none_or(verifies)
+        {
+            return None;
+        }
+        let (public, fitting) = jwk.public()?;
+        let mut algorithms = fitting.to_vec();
+        algorithms.retain(|algorithm| jwk.alg.is_none_or(|named| named == *algorithm));
+        (!algorithms.is_empty()).then_some(Self {
+            id: jwk.kid,
+            algorithms,
+            public,
+        })
+    }
+
+    /// Whether this key signed it. A token that names no key may be of any.
+    pub(super) fn verifies(&self, signed: &Signed<'_>) -> bool {
+        let message = signed.message.as_bytes();
+        (signed.key_id.is_none() || signed.key_id == self.id)
+            && self.algorithms.contains(&signed.algorithm)
+            && crypto::verify(signed.signature, message, &self.public, signed.algorithm)
+                .unwrap_or(false)
+    }
+}
+
+impl Jwk {
+    /// The key and the algorithms of its kind.
+    fn public(&self) -> Option<(DecodingKey, &'static [Algorithm])> {
+        match (self.kty.as_str(), self.crv.as_deref()) {
+            ("RSA", _) => {
+                let modulus = decoded(self.n.as_deref())?;
+                let length = modulus.iter().skip_while(|byte| **byte == 0).count();
+                let exponent = decoded(self.e.as_deref())?;
+                let public = DecodingKey::from_rsa_raw_components(&modulus, &exponent);
+                (length >= RSA_BYTES_MIN).then_some((public, AlgorithmFamily::Rsa.algorithms()))
+            }
+            ("EC", Some("P-256")) => Some((self.point(32)?, &[Algorithm::ES256])),
+            ("EC", Some("P-384")) => Some((self.point(48)?, &[Algorithm::ES384])),
+            ("OKP", Some("Ed25519")) => {
+                let x = coordinate(self.x.as_deref(), 32)?;
+                Some((DecodingKey::from_ed_der(&x), &[Algorithm::EdDSA]))
+            }
+            _ => None,
+        }
+    }
+
+    /// On a curve whose coordinates have so many bytes.
+    fn point(&self, bytes: usize) -> Option<DecodingKey> {
+        let x = coordinate(self.x.as_deref(), bytes)?;
+        let y = coordinate(self.y.as_deref(), bytes)?;
+        Some(DecodingKey::from_ec_der(
+            &[vec![UNCOMPRESSED], x, y].concat(),
+        ))
+    }
+}
+
+fn coordinate(text: Option<&str>, bytes: usize) -> Option<Vec<u8>> {
+    decoded(text).filter(|coordinate| coordinate.len() == bytes)
+}
+
+fn decoded(text: Option<&str>) -> Option<Vec<u8>> {
+    BASE64.decode(text?).ok()
+}

@@ -1,0 +1,96 @@
+//! `POST /v1/api/auth/token`: a service gets the token of a user. It takes no cookie and sets none.
+
+use axum::Extension;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use kalam_link_core::http::UserInfo;
+use kalam_link_core::{ErrorCode, UserId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::auth::{AuthState, rfc3339, user_info};
+use super::edge::RequestId;
+use super::error::{Failure, json};
+use super::openapi;
+use super::serve::Peer;
+use crate::auth::Asked;
+use crate::auth::extract::authorization;
+
+/// Whose token is wanted.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TokenRequest {
+    /// An account of role `user`. `username` is taken too.
+    #[serde(alias = "username")]
+    user: String,
+}
+
+/// An access token without a refresh token.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct TokenResponse {
+    #[schema(value_type = openapi::UserInfo)]
+    user: UserInfo,
+    access_token: String,
+    /// RFC 3339.
+    expires_at: String,
+}
+
+/// Gives a service, dba or system account an access token of an account of role `user`.
+///
+/// It is written to the audit log, cannot be refreshed, and ends with the account or API key that asked for it.
+#[utoipa::path(post, path = "/v1/api/auth/token", tag = "auth",
+    security(("bearer" = []), ("basic" = [])),
+    request_body = TokenRequest,
+    responses(
+        (status = 200, body = TokenResponse),
+        (status = 400, body = openapi::AuthError),
+        (status = 401, body = openapi::AuthError),
+        (status = 403, body = openapi::AuthError, description = "who asks has the role `user`"),
+        (status = 404, body = openapi::AuthError, description = "no account of role `user` has the name"),
+        (status = 429, body = openapi::AuthError, description = "wait for the time in Retry-After"),
+    ),
+)]
+pub(crate) async fn token(
+    State(state): State<AuthState>,
+    Extension(id): Extension<RequestId>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+) -> Response {
+    match issue(&state, &id, peer, request).await {
+        Ok(body) => json(StatusCode::OK, &body),
+        Err(failure) => failure.answer_auth(),
+    }
+}
+
+async fn issue(
+    state: &AuthState,
+    id: &RequestId,
+    Peer(peer): Peer,
+    request: Request,
+) -> Result<TokenResponse, Failure> {
+    let (parts, mut body) = request.into_parts();
+    let from = peer.ip();
+    let by = state
+        .auth
+        .access(authorization(&parts.headers), from)
+        .await?;
+    if let Some(rate) = &state.rate {
+        rate.check(&by.user.id, 1)?;
+    }
+    let TokenRequest { user } = state.bodies.json(&parts.headers, &mut body).await?;
+    let user = UserId::new(user)
+        .ok_or_else(|| Failure::new(ErrorCode::InvalidInput, "invalid user name"))?;
+    let asked = Asked {
+        by: &by,
+        user: &user,
+        from,
+        request_id: id.as_str(),
+    };
+    let (user, issued) = state.auth.token_for(&asked).await?;
+    Ok(TokenResponse {
+        user: user_info(&user),
+        access_token: issued.token,
+        expires_at: rfc3339(issued.expires_at),
+    })
+}

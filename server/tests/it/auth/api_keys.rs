@@ -1,0 +1,154 @@
+//! API keys: where they work, when they end, and where they never stand.
+
+use std::path::Path;
+
+use chrono::{TimeDelta, Utc};
+use kalam_link::{Auth, Client as Link};
+use serde_json::json;
+
+use super::tokens_of_users::token_for;
+use super::{ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket, who};
+use crate::harness::{Answer, ServerProcess, TestNode};
+use crate::ws::client::Client;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_works_wherever_a_token_does() {
+    let node = TestNode::start().await;
+    node.create_user("bot", "service").await;
+    node.sql_ok("root", "CREATE TABLE notes (id INT PRIMARY KEY)")
+        .await;
+    let key = api_key(&node, "'k' FOR 'bot'").await;
+    let node = node.restart().await;
+    assert_eq!(who(&node, &key).await, "bot");
+    assert_eq!(me(&node, &key).await.json()["user"]["role"], "service");
+    for answer in [refresh(&node, &key).await, log_out(&node, &key).await] {
+        assert_eq!(answer.status, 401);
+        assert!(field(&answer, "message").contains("DROP API KEY"));
+    }
+    let mut on_upgrade = Client::connect(&node.url(), "", Some(&key)).await;
+    assert_eq!(on_upgrade.next().await["user_id"], "bot");
+
+    let link = Link::builder(node.url()).auth(Auth::jwt(&key));
+    let link = link.build().unwrap();
+    link.query("INSERT INTO notes VALUES (1)", &[])
+        .await
+        .unwrap();
+    link.query_over_socket("SELECT * FROM notes", &[])
+        .await
+        .unwrap();
+    link.close().await;
+
+    let (known, secret) = key.rsplit_once('_').unwrap();
+    for wrong in [
+        format!("{known}_{}", "0".repeat(secret.len())),
+        format!("{known}_"),
+        format!("{key}0"),
+        known.to_owned(),
+        "kalam_".to_owned(),
+    ] {
+        assert_eq!(who(&node, &wrong).await, INVALID, "{wrong}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_key_ends_alone_and_for_good() {
+    let node = TestNode::start().await;
+    node.create_user("bot", "service").await;
+    let key = api_key(&node, "'k' FOR 'bot'").await;
+    let other = api_key(&node, "'other' FOR 'bot'").await;
+    let (mut ending, mut staying) = (socket(&node, &key).await, socket(&node, &other).await);
+    node.sql_ok("root", "DROP API KEY 'k'").await;
+    assert_eq!(ending.end().await.1, ENDED);
+    assert_eq!(staying.query("SELECT 1").await["status"], "success");
+    api_key(&node, "'k' FOR 'bot'").await;
+    assert_eq!(who(&node, &key).await, INVALID);
+    assert_eq!(who(&node, &other).await, "bot");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_changed_account_ends_its_keys() {
+    let node = TestNode::start().await;
+    for (user, change) in [
+        ("a", "ALTER USER 'a' SET PASSWORD 'another long one'"),
+        ("b", "ALTER USER 'b' SET ROLE dba"),
+        ("c", "DROP USER 'c'; RESTORE USER 'c'"),
+    ] {
+        node.create_user(user, "service").await;
+        let key = api_key(&node, &format!("'{user}' FOR '{user}'")).await;
+        let mut client = socket(&node, &key).await;
+        node.sql_ok("root", change).await;
+        assert_eq!(client.end().await.1, ENDED, "{change}");
+        assert_eq!(who(&node, &key).await, INVALID, "{change}");
+    }
+    node.stop().await;
+}
+
+/// Also the sockets of clients that know nothing of renewals.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_expires_with_all_that_rests_on_it() {
+    let node = TestNode::start().await;
+    node.create_user("ann", "user").await;
+    let end = (Utc::now() + TimeDelta::seconds(5)).to_rfc3339();
+    let key = api_key(&node, &format!("'k' FOR 'root' EXPIRES '{end}'")).await;
+    let token = field(&token_for(&node, &key, "ann").await, "access_token");
+    for mut client in [socket(&node, &key).await, socket(&node, &token).await] {
+        assert_eq!(client.end().await.1, ENDED);
+    }
+    for ended in [key, token] {
+        assert_eq!(who(&node, &ended).await, "TOKEN_EXPIRED");
+    }
+    let status = rows(&node, "SELECT status FROM system.api_keys").await;
+    assert_eq!(status, json!([["expired"]]));
+    node.stop().await;
+}
+
+fn is_in_files(folder: &Path, text: &str) -> bool {
+    std::fs::read_dir(folder).unwrap().any(|entry| {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            return is_in_files(&path, text);
+        }
+        String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).contains(text)
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_is_shown_once_and_written_nowhere() {
+    let server = ServerProcess::start(&[("KALAMDB_LOG_LEVEL", "trace")]).await;
+    let post = async |path: &str, token: &str, body| {
+        let request = server.client().post(format!("{}{path}", server.url()));
+        Answer::of(request.bearer_auth(token).json(&body)).await
+    };
+    let create = json!({"sql": "CREATE API KEY 'k' FOR 'root'", "request_id": "once"});
+    let created = post("/v1/api/sql", server.token(), create.clone())
+        .await
+        .json();
+    let key = created["results"][0]["rows"][0][2].as_str().unwrap();
+    let (known, secret) = key.rsplit_once('_').unwrap();
+
+    server.sql_ok("CREATE USER 'ann' WITH INTERNAL").await;
+    let issued = post("/v1/api/auth/token", key, json!({"user": "ann"})).await;
+    let token = field(&issued, "access_token");
+    let repeated = post("/v1/api/sql", key, create).await;
+    assert_eq!(repeated.code(), "ALREADY_EXISTS");
+    let mut said = repeated.text().to_owned();
+    for sql in [
+        &format!("DROP API KEY '{key}'"),
+        "SHOW API KEYS",
+        "SELECT * FROM system.api_keys",
+        "SELECT * FROM system.audit_log",
+        "SELECT * FROM system.server_logs",
+    ] {
+        said += &server.sql(sql).await.to_string();
+    }
+    said += &server.log();
+    let id = known.trim_start_matches("kalam_");
+    assert!(said.contains(id) && is_in_files(&server.data(), id));
+    for hidden in [secret, &token] {
+        assert!(!said.contains(hidden), "{said}");
+        assert!(!is_in_files(&server.data(), hidden));
+    }
+    server.stop().await;
+}

@@ -1,0 +1,182 @@
+//! An OIDC provider on this machine: a discovery document, a key set that a test changes, and tokens. The private keys
+//! in `issuer/` are those of these tests alone.
+
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, EncodingKey, Header, get_current_timestamp};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use crate::harness::TestNode;
+
+pub const AUDIENCE: &str = "app";
+pub const DISCOVERY: &str = "/.well-known/openid-configuration";
+pub const KEYS: &str = "/keys";
+
+/// A private key with its `kid`.
+#[derive(Clone)]
+pub struct Key {
+    pub header: Header,
+    private: EncodingKey,
+}
+
+impl Key {
+    pub fn of(algorithm: Algorithm) -> Self {
+        let private = match algorithm {
+            Algorithm::EdDSA => return Self::numbered(0),
+            Algorithm::ES256 => EncodingKey::from_ec_der(include_bytes!("issuer/p-256.der")),
+            Algorithm::ES384 => EncodingKey::from_ec_der(include_bytes!("issuer/p-384.der")),
+            _ => EncodingKey::from_rsa_der(include_bytes!("issuer/rsa-2048.der")),
+        };
+        Self::new(format!("{algorithm:?}"), algorithm, private)
+    }
+
+    pub fn weak() -> Self {
+        let private = EncodingKey::from_rsa_der(include_bytes!("issuer/rsa-1024.der"));
+        Self::new("weak".to_owned(), Algorithm::RS256, private)
+    }
+
+    /// One of many Ed25519 keys.
+    pub fn numbered(number: u8) -> Self {
+        const PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+        let private = EncodingKey::from_ed_der(&[PKCS8, &[number; 32]].concat());
+        Self::new(format!("key-{number}"), Algorithm::EdDSA, private)
+    }
+
+    fn new(id: String, algorithm: Algorithm, private: EncodingKey) -> Self {
+        let mut header = Header::new(algorithm);
+        header.kid = Some(id);
+        Self { header, private }
+    }
+
+    pub fn public(&self) -> Value {
+        let mut jwk = json!(Jwk::from_encoding_key(&self.private, self.header.alg).unwrap());
+        jwk["kid"] = json!(self.header.kid);
+        jwk
+    }
+
+    pub fn sign(&self, claims: &Value) -> String {
+        jsonwebtoken::encode(&self.header, claims, &self.private).unwrap()
+    }
+}
+
+/// What a path answers.
+#[derive(Clone)]
+pub enum Reply {
+    Body(String),
+    Failure,
+    Redirect(String),
+    Silence,
+}
+
+#[derive(Default)]
+struct Site {
+    replies: Vec<(&'static str, Reply)>,
+    asked: Vec<String>,
+}
+
+/// Ends when it is dropped.
+pub struct Issuer {
+    pub url: String,
+    site: Arc<Mutex<Site>>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Issuer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Issuer {
+    /// With the key numbered 0.
+    pub async fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let site = Arc::default();
+        let router = Router::new().fallback(answer).with_state(Arc::clone(&site));
+        let task = tokio::spawn(async { axum::serve(listener, router).await.unwrap() });
+        let issuer = Self { url, site, task };
+        issuer.describe(&issuer.url, &issuer.at(KEYS));
+        issuer.publish(&[Key::numbered(0).public()]);
+        issuer
+    }
+
+    pub fn at(&self, path: &str) -> String {
+        format!("{}{path}", self.url)
+    }
+
+    pub fn reply(&self, path: &'static str, reply: Reply) {
+        self.site.lock().unwrap().replies.insert(0, (path, reply));
+    }
+
+    pub fn describe(&self, issuer: &str, keys: &str) {
+        let document = json!({"issuer": issuer, "jwks_uri": keys});
+        self.reply(DISCOVERY, Reply::Body(document.to_string()));
+    }
+
+    pub fn publish(&self, keys: &[Value]) {
+        self.reply(KEYS, Reply::Body(json!({"keys": keys}).to_string()));
+    }
+
+    /// How often the path was asked for.
+    pub fn asked(&self, path: &str) -> usize {
+        let site = self.site.lock().unwrap();
+        site.asked.iter().filter(|asked| *asked == path).count()
+    }
+
+    /// Its entry in `oidc.providers`.
+    pub fn setting(&self) -> Value {
+        json!({"issuer": self.url, "audience": AUDIENCE})
+    }
+
+    pub fn identity(&self, subject: &str) -> Value {
+        json!({"issuer": self.url, "subject": subject})
+    }
+
+    /// Of a token that was issued just now, for an hour.
+    pub fn claims(&self, subject: &str) -> Value {
+        let now = get_current_timestamp();
+        json!({"iss": self.url, "sub": subject, "aud": AUDIENCE, "iat": now, "exp": now + 3_600})
+    }
+
+    pub fn token(&self, subject: &str) -> String {
+        Key::numbered(0).sign(&self.claims(subject))
+    }
+
+    /// A server that trusts it, with the account `ann` for the subject `42`.
+    pub async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
+        let node = trusting(&json!([self.setting()]), settings).await;
+        let sql = format!("CREATE USER 'ann' WITH OAUTH '{}'", self.identity("42"));
+        node.sql_ok("root", &sql).await;
+        node
+    }
+}
+
+pub async fn trusting(providers: &Value, settings: &[(&str, &str)]) -> TestNode {
+    let providers = providers.to_string();
+    let all = [&[("KALAMDB_OIDC_PROVIDERS", providers.as_str())], settings].concat();
+    TestNode::start_with(&all).await
+}
+
+async fn answer(State(site): State<Arc<Mutex<Site>>>, request: Request) -> Response {
+    let reply = {
+        let (mut site, path) = (site.lock().unwrap(), request.uri().path());
+        site.asked.push(path.to_owned());
+        let found = site.replies.iter().find(|(known, _)| *known == path);
+        found.map(|(_, reply)| reply.clone())
+    };
+    match reply {
+        Some(Reply::Body(text)) => text.into_response(),
+        Some(Reply::Failure) => StatusCode::BAD_GATEWAY.into_response(),
+        Some(Reply::Redirect(to)) => Redirect::temporary(&to).into_response(),
+        Some(Reply::Silence) => std::future::pending().await,
+        None => StatusCode::NOT_FOUND.into_response(),
+    }
+}

@@ -1,0 +1,133 @@
+//! Keys are fetched, kept and replaced, whatever their provider does.
+
+use futures::future::join_all;
+use serde_json::json;
+
+use super::{UNSIGNED, with};
+use crate::auth::issuer::{DISCOVERY, Issuer, KEYS, Key, Reply, trusting};
+use crate::auth::{me, until, who};
+use crate::ws::client::{Client, Ending};
+
+const UNAVAILABLE: &str = "STORAGE_UNAVAILABLE";
+const SHORT_REST: (&str, &str) = ("KALAMDB_OIDC_REFETCH_MS", "10");
+const LONG_REST: (&str, &str) = ("KALAMDB_OIDC_REFETCH_MS", "3600000");
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_key_is_fetched_when_a_token_names_it() {
+    let issuer = Issuer::start().await;
+    let node = issuer.node(&[SHORT_REST]).await;
+    let (old, new) = (issuer.token("42"), Key::numbered(1));
+    assert_eq!(who(&node, &old).await, "ann");
+    issuer.publish(&[new.public()]);
+    let new = new.sign(&issuer.claims("42"));
+    until(async || who(&node, &new).await == "ann").await;
+    assert_eq!(who(&node, &old).await, UNSIGNED);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_withdrawn_key_ends_its_tokens_unasked() {
+    let issuer = Issuer::start().await;
+    let often = ("KALAMDB_OIDC_KEYS_SECONDS", "1");
+    let node = issuer.node(&[SHORT_REST, often]).await;
+    let token = issuer.token("42");
+    assert_eq!(who(&node, &token).await, "ann");
+    issuer.publish(&[]);
+    until(async || who(&node, &token).await == UNSIGNED).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tokens_of_unknown_keys_ask_the_provider_once_a_rest() {
+    let issuer = Issuer::start().await;
+    let node = issuer.node(&[LONG_REST]).await;
+    let tokens = Vec::from_iter((1..=50).map(|key| Key::numbered(key).sign(&issuer.claims("42"))));
+    let answers = join_all(tokens.iter().map(|token| who(&node, token))).await;
+    assert_eq!(answers, [UNSIGNED; 50]);
+    assert_eq!(who(&node, &issuer.token("42")).await, "ann");
+    assert_eq!((issuer.asked(DISCOVERY), issuer.asked(KEYS)), (1, 1));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn known_keys_outlast_a_provider_that_is_down() {
+    let issuer = Issuer::start().await;
+    let node = issuer.node(&[SHORT_REST]).await;
+    assert_eq!(who(&node, &issuer.token("42")).await, "ann");
+    issuer.reply(KEYS, Reply::Failure);
+    let new = Key::numbered(1);
+    let token = new.sign(&issuer.claims("42"));
+    until(async || who(&node, &token).await == UNAVAILABLE).await;
+    assert_eq!(who(&node, &issuer.token("42")).await, "ann");
+
+    let answer = me(&node, &token).await;
+    assert_eq!(
+        (answer.status, answer.header("retry-after")),
+        (503, Some("1"))
+    );
+    assert_eq!(answer.json()["error"], "provider_unavailable");
+    // No `auth_error`, after which a client would give up.
+    let mut client = Client::connect(&node.url(), "", None).await;
+    let authenticate = json!({"type": "authenticate", "method": "jwt", "token": token});
+    client.send(authenticate).await;
+    assert_eq!(client.end().await, (Vec::new(), Ending(Some(1013))));
+
+    issuer.publish(&[new.public()]);
+    until(async || who(&node, &token).await == "ann").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_provider_that_is_silent_is_not_waited_for() {
+    let issuer = Issuer::start().await;
+    issuer.reply(DISCOVERY, Reply::Silence);
+    let node = issuer.node(&[("KALAMDB_OIDC_TIMEOUT_MS", "50")]).await;
+    assert_eq!(who(&node, &issuer.token("42")).await, UNAVAILABLE);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_come_from_no_document_that_breaks_a_rule() {
+    let elsewhere = Issuer::start().await;
+    let key = Key::numbered(0).public();
+    let large = json!({"keys": [key], "more": " ".repeat(300_000)}).to_string();
+    let faults: [&dyn Fn(&Issuer); 6] = [
+        &|issuer| issuer.reply(KEYS, Reply::Body(large.clone())),
+        &|issuer| issuer.reply(KEYS, Reply::Body("<html>".to_owned())),
+        &|issuer| issuer.publish(&vec![key.clone(); 65]),
+        &|issuer| issuer.reply(KEYS, Reply::Redirect(elsewhere.at(KEYS))),
+        &|issuer| issuer.describe(&issuer.url, &elsewhere.at(KEYS)),
+        &|issuer| issuer.describe(&elsewhere.url, &issuer.at(KEYS)),
+    ];
+    let issuers = join_all(faults.iter().map(|_| Issuer::start())).await;
+    for (fault, issuer) in faults.iter().zip(&issuers) {
+        fault(issuer);
+    }
+    let settings = Vec::from_iter(issuers.iter().map(Issuer::setting));
+    let node = trusting(&json!(settings), &[]).await;
+    for (number, issuer) in issuers.iter().enumerate() {
+        assert_eq!(
+            who(&node, &issuer.token("42")).await,
+            UNAVAILABLE,
+            "{number}"
+        );
+    }
+    assert_eq!(elsewhere.asked(KEYS), 0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_configuration_may_say_where_keys_are() {
+    let site = Issuer::start().await;
+    site.describe("urn:described", &site.at(KEYS));
+    let providers = json!([
+        {"issuer": "urn:direct", "audience": ["web", "app"], "jwks_url": site.at(KEYS), "sign_up_prefix": "a:"},
+        {"issuer": "urn:described", "audience": "app", "discovery_url": site.at(DISCOVERY), "sign_up_prefix": "b:"},
+    ]);
+    let node = trusting(&providers, &[]).await;
+    for (issuer, user) in [("urn:direct", "a:42"), ("urn:described", "b:42")] {
+        let token = Key::numbered(0).sign(&with(site.claims("42"), &json!({"iss": issuer})));
+        assert_eq!(who(&node, &token).await, user);
+    }
+    node.stop().await;
+}

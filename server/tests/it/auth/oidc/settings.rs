@@ -1,0 +1,54 @@
+//! `oidc.providers` in a file and in the environment. Nothing is started here, so nothing is fetched.
+
+use kalam_server::config::{Config, Overrides};
+use serde_json::{Value, json};
+
+use super::with;
+
+fn of_file(text: &str) -> Config {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    Config::load(Some(file.path()), |_| None, &Overrides::default()).unwrap()
+}
+
+fn of_environment(providers: &Value) -> Result<Config, String> {
+    let variable = |name: &str| (name == "KALAMDB_OIDC_PROVIDERS").then(|| providers.to_string());
+    Config::load(None, variable, &Overrides::default()).map_err(|error| error.to_string())
+}
+
+#[test]
+fn file_environment_and_printed_form_say_the_same() {
+    let file = of_file(
+        "[[oidc.providers]]\nissuer = 'https://id.example'\naudience = ['a', 'b']\nsign_up_prefix = 'id:'\n",
+    );
+    let providers =
+        json!([{"issuer": "https://id.example", "audience": ["a", "b"], "sign_up_prefix": "id:"}]);
+    let environment = of_environment(&providers).unwrap();
+    assert_eq!(file.oidc.providers, environment.oidc.providers);
+    assert_eq!(file.oidc.providers, of_file(&file.to_toml()).oidc.providers);
+}
+
+#[test]
+fn what_is_wrong_with_a_provider_is_named() {
+    let first = json!({"issuer": "https://one.example", "audience": "a", "sign_up_prefix": "id:"});
+    let second = json!({"issuer": "https://two.example", "audience": "a"});
+    let keys = "https://two.example/keys";
+    for (fields, named) in [
+        (json!({"audience": null}), "`audience`"),
+        (json!({"audience": []}), "`audience`"),
+        (json!({"audience": 1}), "audience"),
+        (json!({"issuer": ""}), "`issuer`"),
+        (json!({"issuer": first["issuer"]}), "the same `issuer`"),
+        (json!({"issuer": "http://two.example"}), "https"),
+        (json!({"jwks_url": "file:///keys"}), "`jwks_url`"),
+        (json!({"jwks_url": "https://u:p@two.example"}), "`jwks_url`"),
+        (json!({"jwks_url": keys, "discovery_url": keys}), "not both"),
+        (json!({"sign_up_prefix": ""}), "`sign_up_prefix`"),
+        (json!({"sign_up_prefix": "id:2"}), "`sign_up_prefix`"),
+        (json!({"secret": "s"}), "`secret`"),
+    ] {
+        let refusal = of_environment(&json!([first, with(second.clone(), &fields)])).unwrap_err();
+        assert!(refusal.contains("KALAMDB_OIDC_PROVIDERS"), "{refusal}");
+        assert!(refusal.contains(named), "{fields}: {refusal}");
+    }
+}

@@ -1,0 +1,34 @@
+//! A client does not outlast its account by not reading.
+
+use serde_json::{Value, json};
+
+use super::{rows, socket, until};
+use crate::harness::TestNode;
+
+/// Of 500 KB each: more than the system keeps for a socket.
+const LARGE_ROWS: usize = 60;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_socket_that_is_not_read_ends_with_its_account_and_gets_nothing_newer() {
+    let node = TestNode::start().await;
+    let board =
+        "CREATE SHARED TABLE board (id INT PRIMARY KEY, body TEXT) WITH (ACCESS_LEVEL='PUBLIC')";
+    node.sql_ok("root", board).await;
+    node.create_user("ann", "user").await;
+    let mut client = socket(&node, &node.token("ann").await).await;
+    client.subscribe("s", "SELECT * FROM board").await;
+    for id in 0..LARGE_ROWS {
+        let insert = "INSERT INTO board VALUES ($1, $2)";
+        let params = json!([id, "x".repeat(500_000)]);
+        let answer = node.sql_params("root", insert, params).await;
+        assert_eq!(answer["status"], "success", "{answer}");
+    }
+    let drop = "DROP USER 'ann'; INSERT INTO board VALUES (-1, 'newer')";
+    node.sql_ok("root", drop).await;
+    let sessions = "SELECT count(*) FROM system.sessions";
+    until(async || rows(&node, sessions).await == json!([["0"]])).await;
+    let (messages, _) = client.end().await;
+    let is_newer = |message: &Value| message.to_string().contains("newer");
+    assert!(!messages.iter().any(is_newer));
+    node.stop().await;
+}

@@ -1,0 +1,140 @@
+//! `POST /v1/api/auth/token`: who gets whose token, and what ends it.
+
+use serde_json::json;
+
+use super::{ENDED, INVALID, api_key, field, log_out, refresh, rows, socket, who};
+use crate::harness::{Answer, TestNode, USER_PASSWORD};
+
+const PATH: &str = "/v1/api/auth/token";
+
+pub async fn token_for(node: &TestNode, asking: &str, user: &str) -> Answer {
+    let request = node.post(PATH).bearer_auth(asking);
+    Answer::of(request.json(&json!({"user": user}))).await
+}
+
+/// With the service `bot`, and `ann`, who has no password.
+async fn node() -> TestNode {
+    let node = TestNode::start().await;
+    node.create_user("bot", "service").await;
+    node.sql_ok("root", "CREATE USER 'ann' WITH INTERNAL").await;
+    node
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_gets_an_access_token_and_nothing_else() {
+    let node = node().await;
+    let request = node.post(PATH).basic_auth("bot", Some(USER_PASSWORD));
+    let request = request.header("x-request-id", "r1");
+    let answer = Answer::of(request.json(&json!({"user": "ann"}))).await;
+    let body = answer.json();
+    let names = Vec::from_iter(body.as_object().unwrap().keys());
+    assert_eq!(names.len(), 3, "{body}");
+    assert_eq!(body["user"]["id"], "ann");
+    chrono::DateTime::parse_from_rfc3339(&field(&answer, "expires_at")).unwrap();
+    assert_eq!(answer.header("set-cookie"), None);
+
+    let (token, node) = (field(&answer, "access_token"), node.restart().await);
+    assert_eq!(who(&node, &token).await, "ann");
+    assert_eq!(refresh(&node, &token).await.status, 401);
+    let audited = "SELECT actor_user_id, target, result, ip_address, request_id \
+                   FROM system.audit_log WHERE action = 'ISSUE_TOKEN'";
+    let line = json!(["bot", "ann", "success", "127.0.0.1", "r1"]);
+    assert_eq!(rows(&node, audited).await, json!([line]));
+
+    let mut client = socket(&node, &token).await;
+    assert_eq!(log_out(&node, &token).await.status, 200);
+    assert_eq!(client.end().await.1, ENDED);
+    assert_eq!(who(&node, &token).await, INVALID);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_services_and_above_ask_and_only_for_users() {
+    let node = node().await;
+    let gone = "CREATE USER 'gone' WITH INTERNAL; DROP USER 'gone'";
+    node.sql_ok("root", gone).await;
+    let (bot, root) = (node.token("bot").await, node.token("root").await);
+    let ann = field(&token_for(&node, &root, "ann").await, "access_token");
+    for (asking, user, status) in [
+        (ann.as_str(), "ann", 403),
+        (&ann, "nobody", 403),
+        (&bot, "root", 404),
+        (&root, "bot", 404),
+        (&bot, "gone", 404),
+        (&bot, "nobody", 404),
+        (&bot, "a/b", 400),
+        ("no token", "ann", 401),
+    ] {
+        let answer = token_for(&node, asking, user).await;
+        assert_eq!(answer.status, status, "{user}: {}", answer.text());
+    }
+    let denied =
+        "SELECT count(*) FROM system.audit_log WHERE action = 'ISSUE_TOKEN' AND result = 'denied'";
+    assert_eq!(rows(&node, denied).await, json!([["6"]]));
+
+    let by_cookie = node
+        .post(PATH)
+        .header("cookie", format!("kalamdb_access={bot}"));
+    let answer = Answer::of(by_cookie.json(&json!({"user": "ann"}))).await;
+    assert_eq!(answer.status, 401);
+    let more = json!({"user": "ann", "role": "dba"});
+    let answer = Answer::of(node.post(PATH).bearer_auth(&bot).json(&more)).await;
+    assert_eq!(answer.status, 400);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_ends_with_its_user_and_with_who_asked_for_it() {
+    let node = node().await;
+    let staying = token_for(&node, &node.token("bot").await, "ann").await;
+    let mut staying = socket(&node, &field(&staying, "access_token")).await;
+    for (number, change) in [
+        "DROP API KEY 'key#'",
+        "ALTER USER 'bot#' SET PASSWORD 'another long one'",
+        "ALTER USER 'bot#' SET ROLE dba",
+        "DROP USER 'bot#'; RESTORE USER 'bot#'",
+        "ALTER USER 'user#' SET ROLE service",
+        "DROP USER 'user#'",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let named = |text: &str| text.replace('#', &number.to_string());
+        let (bot, user) = (named("bot#"), named("user#"));
+        node.create_user(&bot, "service").await;
+        node.create_user(&user, "user").await;
+        let mut asking = vec![api_key(&node, &named("'key#' FOR 'bot#'")).await];
+        if !change.contains("API KEY") {
+            asking.push(node.token(&bot).await);
+        }
+        let mut given = Vec::new();
+        for asking in asking {
+            let token = field(&token_for(&node, &asking, &user).await, "access_token");
+            given.push((socket(&node, &token).await, token));
+        }
+        node.sql_ok("root", &named(change)).await;
+        for (mut client, token) in given {
+            assert_eq!(client.end().await.1, ENDED, "{change}");
+            assert_eq!(who(&node, &token).await, INVALID, "{change}");
+        }
+    }
+    assert_eq!(staying.query("SELECT 1").await["status"], "success");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewed_socket_rests_on_its_newest_token() {
+    let node = node().await;
+    let mut tokens = Vec::new();
+    for name in ["'old' FOR 'bot'", "'new' FOR 'root'"] {
+        let answer = token_for(&node, &api_key(&node, name).await, "ann").await;
+        tokens.push(field(&answer, "access_token"));
+    }
+    let mut client = socket(&node, &tokens[0]).await;
+    client.authenticate(&tokens[1], json!(null)).await;
+    node.sql_ok("root", "DROP USER 'bot'").await;
+    assert_eq!(client.query("SELECT 1").await["status"], "success");
+    node.sql_ok("root", "DROP API KEY 'new'").await;
+    assert_eq!(client.end().await.1, ENDED);
+    node.stop().await;
+}
