@@ -86,7 +86,7 @@ async function userOf(client: KalamClient): Promise<unknown> {
     const row = await client.queryOne("SELECT CURRENT_USER() AS name");
     await client.connect();
     const sessions = await client.query("SELECT user_id FROM system.sessions");
-    expect(sessions.rows).toContainEqual({ user_id: row?.name });
+    expect(sessions.rows()).toContainEqual({ user_id: row?.name });
     return row?.name;
   } finally {
     await client.disconnect();

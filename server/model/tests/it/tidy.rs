@@ -98,7 +98,7 @@ fn every_invariant_has_a_test_of_its_name() {
         .collect();
     assert_eq!(
         stated,
-        (1..=15).collect(),
+        (1..=17).collect(),
         "docs/architecture.md states each invariant as `- **In** …`"
     );
 

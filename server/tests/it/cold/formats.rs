@@ -51,7 +51,7 @@ async fn i11_each_format_opens_whole_and_rises_with_the_first_flush_only() {
         .await;
     let expected = fresh.sql_ok("root", EVERYTHING).await["results"].take();
     fresh.stop().await;
-    for version in [1, 2, 3] {
+    for version in [1, 2, 3, 4] {
         let node = TestNode::start()
             .await
             .restart_after(|data| unpack(version, data))
@@ -141,4 +141,56 @@ async fn i11_the_first_index_makes_format_3_whose_entries_stay_readable() {
         .await;
         node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_the_first_policy_topic_key_or_provider_makes_format_4() {
+    let firsts = [
+        (1, "CREATE POLICY all_rows ON rooms USING (true)"),
+        (2, "CREATE TOPIC default.news"),
+        (3, "CREATE API KEY 'first' FOR 'ann'"),
+        (
+            1,
+            r#"ALTER USER 'ann' SET OAUTH '{"issuer": "https://id.example.com", "subject": "1"}'"#,
+        ),
+    ];
+    for (version, first) in firsts {
+        let node = TestNode::start()
+            .await
+            .restart_after(|data| unpack(version, data))
+            .await;
+        let before = node.sql_ok("root", EVERYTHING).await["results"].take();
+        run(&node, &[first]).await;
+        let node = node
+            .restart_after(|data| assert_eq!(format_of(data).0, 4, "{first}"))
+            .await;
+        assert_eq!(node.sql_ok("root", EVERYTHING).await["results"], before);
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn i11_policies_topics_keys_and_providers_of_format_4_are_readable() {
+    const KEY: &str =
+        "kalam_a40fd19236cba102_293d334e4d659b9fde468305da4021d0a9c8cf63192e32d0a7e7f1152e239536";
+    let node = TestNode::start()
+        .await
+        .restart_after(|data| unpack(4, data))
+        .await;
+    let of_ann = "EXECUTE AS USER 'ann' (SELECT id FROM posts ORDER BY id)";
+    assert_eq!(run(&node, &[of_ann]).await, json!([[1], [2], [3]]));
+    let forged = "EXECUTE AS USER 'ann' (INSERT INTO posts VALUES (1, 9, 'bob', ''))";
+    refusal(&node, forged, "PERMISSION_DENIED").await;
+    let same_subject =
+        r#"CREATE USER 'x' WITH OAUTH '{"issuer": "https://id.example.com", "subject": "42"}'"#;
+    refusal(&node, same_subject, "ALREADY_EXISTS").await;
+
+    let post = "EXECUTE AS USER 'bob' (INSERT INTO posts (room, id, body) VALUES (2, 5, 'five'))";
+    let messages = run(&node, &[post, "CONSUME FROM default.news GROUP 'g'"]).await;
+    let offsets = messages.as_array().unwrap().iter().map(|row| &row[2]);
+    assert_eq!(Vec::from_iter(offsets), ["1", "3"]);
+
+    let me = node.get("/v1/api/auth/me").bearer_auth(KEY).send().await;
+    assert_eq!(me.unwrap().status(), 200);
+    node.stop().await;
 }
