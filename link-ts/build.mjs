@@ -44,6 +44,8 @@ function compile() {
   run(process.execPath, [
     optimizer,
     ...["-Oz", "--strip-debug", "--strip-producers", ...FEATURES],
+    // With its control flow rebuilt, it packs nearly a hundredth smaller.
+    ...["--flatten", "--rereloop", "-Oz", "-Oz"],
     // A browser compiles a function when it is first called: one that everything is put into keeps the first row waiting.
     ...["--one-caller-inline-max-function-size", "100"],
     ...[BOUND, "-o", BOUND],

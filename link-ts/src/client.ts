@@ -1,24 +1,19 @@
 import { type AuthKind, type AuthProvider, TokenSource } from "./auth.js";
 import { Connection } from "./connection.js";
-import { enclosable, loadCore, refreshAt, statementBounds } from "./core.js";
-import { KalamError, uncaught } from "./errors.js";
+import { loadCore, refreshAt, statementBounds } from "./core.js";
+import { type KalamError, uncaught } from "./errors.js";
 import { asChanges } from "./follow.js";
+import { Group } from "./group.js";
 import type { SocketConstructor } from "./host.js";
-import { type Envelope, Http, httpAddress } from "./http.js";
+import { Http, httpAddress } from "./http.js";
 import type { LiveQuery } from "./live.js";
 import type { Platform } from "./platform.js";
 import { Presence } from "./presence.js";
-import { runQuery } from "./query.js";
-import {
-  deleteFrom,
-  insertInto,
-  named,
-  qualified,
-  updateSet,
-} from "./statements.js";
+import { Queries, type Route } from "./queries.js";
+import { newRequestId } from "./request-id.js";
+import { named, qualified } from "./statements.js";
 import { Subscriptions } from "./subscriptions.js";
-import { parseExactly } from "./times.js";
-import { inTransaction } from "./transaction.js";
+import type { ConsumeOptions, TopicHandler } from "./topic.js";
 import type {
   EndOptions,
   LiveOptions,
@@ -30,9 +25,9 @@ import type {
   SubscribeOptions,
   SubscriptionEvent,
   SubscriptionInfo,
-  TransactionStatement,
 } from "./types.js";
-import { RowReader, type ValueOptions } from "./values.js";
+import type { ValueOptions } from "./values.js";
+import { Worker } from "./worker.js";
 
 /**
  * Settings of a client.
@@ -77,32 +72,32 @@ export interface ClientOptions {
  * }
  * ```
  */
-export class KalamClient {
+export class KalamClient extends Queries {
   /** Namespace of names without one, as it stands in the options. */
   readonly namespace: string | undefined;
-  readonly #platform: Platform;
-  readonly #values: ValueOptions;
-  readonly #http: Http;
-  readonly #tokens: TokenSource;
+  readonly #route: Route;
   readonly #subscriptions: Subscriptions;
   readonly #connection: Connection;
 
   /** @internal */
   constructor(options: ClientOptions, platform: Platform) {
-    this.#platform = platform;
-    this.namespace = options.namespace;
+    const { namespace } = options;
     const urls = [options.url].flat().map(httpAddress);
-    this.#values = {
+    const values = {
       timestamps: options.timestamps ?? "date",
       bigint: options.bigint,
     };
-    this.#http = new Http(urls, options.fetch ?? globalThis.fetch);
-    this.#tokens = new TokenSource(this.#http, authOf(options), refreshAt);
+    const http = new Http(urls, options.fetch ?? globalThis.fetch);
+    const tokens = new TokenSource(http, authOf(options), refreshAt);
+    const route = { platform, http, tokens, values, namespace };
+    super(route);
+    this.#route = route;
+    this.namespace = namespace;
     this.#connection = new Connection({
       urls,
       reconnect: options.reconnect ?? {},
       platform,
-      tokens: this.#tokens,
+      tokens,
       socket: options.WebSocket,
       onSubscription: (event, json) => this.#subscriptions.take(event, json),
       onNoToken: (error) => this.#subscriptions.failLoading(error),
@@ -113,8 +108,8 @@ export class KalamClient {
     });
     this.onConnect(() => this.#subscriptions.setFailure(undefined));
     this.#subscriptions = new Subscriptions({
-      values: this.#values,
-      namespace: this.namespace,
+      values,
+      namespace,
       withHost: (use) => this.#connection.withHost(use),
       host: () => this.#connection.host,
       onEnded: () => this.#connection.release(),
@@ -139,118 +134,26 @@ export class KalamClient {
     return this.#connection.isConnected;
   }
 
-  /**
-   * Runs one or several statements over HTTP.
-   *
-   * @example
-   * ```ts
-   * const { rows } = await client.query("SELECT * FROM chat.messages WHERE id = $1", [7n]);
-   * ```
-   */
-  async query(
-    sql: string,
-    params?: readonly unknown[],
-    options: QueryOptions = {},
-  ): Promise<QueryAnswer> {
-    await loadCore(this.#platform.loadModule);
-    const namespace = options.namespace ?? this.namespace;
-    const request =
-      namespace === undefined ? options : { ...options, namespace };
-    const envelope = await runQuery(
-      this.#http,
-      this.#tokens,
-      sql,
-      params,
-      request,
-    );
-    const { results, took } = envelope;
-    return {
-      results,
-      took,
-      rows: <T = Row>(statement = results.length - 1): T[] => {
-        const { schema = [], rows = [] } = results[statement] ?? {};
-        const reader = new RowReader(schema, this.#values);
-        const exact = rows.some(reader.isRounded)
-          ? parseExactly<Envelope>(envelope.text).results[statement]?.rows
-          : undefined;
-        return (exact ?? rows).map((cells) => reader.object<T>(cells));
-      },
-    };
-  }
-
-  /**
-   * Runs statements as one: all of their writes happen, or none. The answer has one result for each.
-   *
-   * @example
-   * ```ts
-   * await client.transaction([
-   *   ["INSERT INTO chat.messages (room, body) VALUES ($1, $2)", ["lobby", "Hello"]],
-   *   ["UPDATE chat.rooms SET unread = unread + 1 WHERE name = $1", ["lobby"]],
-   * ]);
-   * ```
-   */
-  async transaction(
-    statements: readonly TransactionStatement[],
-    options?: QueryOptions,
-  ): Promise<QueryAnswer> {
-    await loadCore(this.#platform.loadModule);
-    const { sql, params } = inTransaction(statements);
-    const { results, took, rows } = await this.query(sql, params, options);
-    return {
-      results: results.slice(1, -1),
-      took,
-      rows: <T = Row>(statement = statements.length - 1) =>
-        rows<T>(statement + 1),
-    };
-  }
-
   /** Where each statement of a text begins and ends, as the server will split it. Nothing is sent. */
   async splitStatements(sql: string): Promise<{ from: number; to: number }[]> {
-    await loadCore(this.#platform.loadModule);
+    await loadCore(this.#route.platform.loadModule);
     const bounds = [...statementBounds(sql)];
     return bounds.flatMap((from, at) =>
       at % 2 ? [] : { from, to: bounds[at + 1] as number },
     );
   }
 
-  /** The first row of a query, if there is one. */
-  async queryOne<T = Row>(
-    sql: string,
-    params?: readonly unknown[],
-    options?: QueryOptions,
-  ): Promise<T | undefined> {
-    return (await this.query(sql, params, options)).rows<T>()[0];
-  }
-
-  /** Inserts rows, given as objects, and returns them as they are stored. */
-  async insert<T = Row>(
-    table: string,
-    rows: object | readonly object[],
-    options?: QueryOptions,
-  ): Promise<T[]> {
-    const { sql, params } = insertInto(table, [rows].flat() as Row[]);
-    return (await this.query(sql, params, options)).rows<T>();
-  }
-
-  /** Sets columns of the rows that have these values, and returns how many there were. */
-  async update(
-    table: string,
-    where: object,
-    set: object,
-    options?: QueryOptions,
-  ): Promise<number> {
-    const { sql, params } = updateSet(table, where as Row, set as Row);
-    return count(await this.query(sql, params, options));
-  }
-
-  /** Deletes the rows that have these values, and returns how many there were. */
-  async delete(
-    table: string,
-    where: object,
-    options?: QueryOptions,
-  ): Promise<number> {
-    const { sql, params } = deleteFrom(table, where as Row);
-    return count(await this.query(sql, params, options));
+  /**
+   * Statements on the rows of another user, with that user's rights: for the role `service` and above. Sends nothing itself.
+   *
+   * @example
+   * ```ts
+   * await client.as("ada").insert("chat.messages", { body: "Your order has left." });
+   * ```
+   */
+  as(user: string): Queries {
+    const name = user.replaceAll("'", "''");
+    return new Queries(this.#route, `EXECUTE AS USER '${name}'`);
   }
 
   /** Runs one statement on the rows of another user, for those who may. */
@@ -260,17 +163,36 @@ export class KalamClient {
     params?: readonly unknown[],
     options?: QueryOptions,
   ): Promise<QueryAnswer> {
-    await loadCore(this.#platform.loadModule);
-    const statement = enclosable(sql);
-    // What leaves the parentheses would run for the caller.
-    if (statement === undefined)
-      throw new KalamError({
-        code: "INVALID_INPUT",
-        message: "only one whole statement runs for another user",
-      });
-    const name = user.replaceAll("'", "''");
-    const whole = `EXECUTE AS USER '${name}' (${statement})`;
-    return this.query(whole, params, options);
+    const requestId = options?.requestId ?? newRequestId();
+    return this.as(user).query(sql, params, { ...options, requestId });
+  }
+
+  /**
+   * Calls a handler for each message of a topic: at least once, in order per user, several users at a time, across lost
+   * connections. For the role `service` and above. Resolves when `signal` has stopped it, and rejects with an error that does not
+   * pass, such as `NOT_FOUND` or `PERMISSION_DENIED`; no handler runs any more then.
+   *
+   * @example
+   * ```ts
+   * await client.consume<Message>("ai.questions", { group: "assistant" }, async ({ user, row, signal }) => {
+   *   await client.as(user).update("chat.messages", { id: row.id }, { seen: true }, { signal });
+   * });
+   * ```
+   */
+  async consume<T = Row>(
+    topic: string,
+    options: ConsumeOptions<T>,
+    handler: TopicHandler<T>,
+  ): Promise<void> {
+    const connection = this.#connection;
+    const name = qualified(named(topic), this.namespace);
+    const group = new Group(
+      connection,
+      this.#route.values,
+      name,
+      options.group,
+    );
+    return new Worker(connection, group, options, handler).run();
   }
 
   /** Tells which rows of a query come, change and go, without keeping them. Returns a function that ends it. */
@@ -421,8 +343,4 @@ function listen<F>(listeners: Set<F>, listener: F): () => void {
   return () => {
     listeners.delete(listener);
   };
-}
-
-function count(answer: QueryAnswer): number {
-  return answer.results.at(-1)?.row_count ?? 0;
 }

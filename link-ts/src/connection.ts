@@ -77,6 +77,9 @@ export class Connection {
     (answer: Extract<CoreEvent, { type: "answer" }>) => void
   >();
   #asked = 0;
+  readonly #holders = new Set<(failure?: KalamError) => void>();
+  /** How often it was opened: tells one connection from the next. */
+  opened = 0;
   isConnected = false;
   isAutoReconnect = true;
   /** Tries since the connection was last open. */
@@ -110,10 +113,24 @@ export class Connection {
     this.release();
   }
 
+  /** Keeps it open until the function that it returns is called. `changed` hears when it comes or goes, and why it is given up. */
+  hold(changed: (failure?: KalamError) => void): () => void {
+    this.#holders.add(changed);
+    this.withHost(() => {});
+    return () => {
+      this.#holders.delete(changed);
+      this.release();
+    };
+  }
+
+  get #isNeeded(): boolean {
+    return this.#holders.size > 0 || this.#options.isNeeded();
+  }
+
   /** Frees the core if nothing needs it. It and its host hold each other, so that no garbage collector would. */
   release(): void {
     clearTimeout(this.#idle);
-    if (!this.#host || this.#options.isNeeded()) return;
+    if (!this.#host || this.#isNeeded) return;
     if (this.#isAway) this.#free();
     else if (this.#options.platform.endsWhenIdle && !this.#isKept)
       this.#idle = setTimeout(() => {
@@ -206,7 +223,7 @@ export class Connection {
     const begin = (host: Host) => {
       use(host);
       // While it is sought, the next try has its time.
-      if (this.attempts === 0 && this.#options.isNeeded()) this.#dial(host);
+      if (this.attempts === 0 && this.#isNeeded) this.#dial(host);
       this.release();
     };
     if (this.#host) begin(this.#host);
@@ -272,6 +289,8 @@ export class Connection {
     switch (event.type) {
       case "connected":
         this.isConnected = true;
+        this.opened += 1;
+        for (const changed of this.#holders) changed();
         this.attempts = 0;
         for (const { resolve } of this.#waiters.splice(0)) resolve();
         for (const listener of this.onConnect) guarded(listener);
@@ -297,6 +316,7 @@ export class Connection {
   #disconnected(message: string, isRetrying: boolean): void {
     const wasConnected = this.isConnected;
     this.isConnected = false;
+    for (const changed of this.#holders) changed();
     // Without a retry the application ended it, or the core asks for other credentials: `failed` follows, if anything.
     const isSought = isRetrying && !this.#isAway;
     const error = isSought ? this.#lost(message, wasConnected) : undefined;
@@ -333,6 +353,8 @@ export class Connection {
     this.attempts = 0;
     this.#reject(error);
     tell(error);
+    if (tell !== this.#options.onStopped)
+      for (const changed of this.#holders) changed(error);
     this.report(error);
   }
 

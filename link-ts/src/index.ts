@@ -9,7 +9,10 @@ export type {
   LiveQuery,
   RowsListener,
 } from "./live.js";
+export type { PiecesOptions } from "./pieces.js";
 export type { Presence } from "./presence.js";
+export type { Queries } from "./queries.js";
+export type { ConsumeOptions, TopicEvent, TopicHandler } from "./topic.js";
 export type {
   BatchControl,
   DataType,

@@ -55,13 +55,19 @@ interface Range<T> {
 }
 
 const PAGE_SIZE = 50;
+/** With the row that tells whether there are more, the highest LIMIT of a subscription. */
+const PAGE_SIZE_MAX = 9_999;
 
 /** A store for React, with one watcher. */
 export class LiveList<T> {
   readonly #client: KalamClient;
   readonly #options: LiveListOptions<T>;
   #ranges: Range<T>[] = [];
-  #watcher: { told: () => void; signal: AbortSignal } | undefined;
+  #told: (() => void) | undefined;
+  /** Closes all of its queries. */
+  #queries = new AbortController();
+  /** The ranges are closed, and stay in sight until others are loaded. */
+  #isOutdated = false;
   #state: LiveListState<T>;
   #isLoading = false;
   /** Of the last page. */
@@ -76,24 +82,46 @@ export class LiveList<T> {
   readonly state = (): LiveListState<T> => this.#state;
 
   readonly subscribe = (told: () => void): (() => void) => {
-    const watching = new AbortController();
-    this.#watcher = { told, signal: watching.signal };
+    this.#told = told;
     this.#ranges = [];
-    this.#isLoading = false;
-    this.#loadMore();
+    this.#begin();
     const ignore = this.#client.onConnect(
       () => this.#error && this.#loadMore(),
     );
     return () => {
       ignore();
-      watching.abort();
+      this.#queries.abort();
     };
   };
 
+  /** Also after a resync: the ranges were cut for other rows, and one without an end would take all of a room that was joined. */
+  #begin(): void {
+    this.#queries.abort();
+    this.#queries = new AbortController();
+    this.#isOutdated = true;
+    this.#showLoading(async (signal) => {
+      const ranges: Range<T>[] = [];
+      let wanted = this.#ranges.flatMap(({ query }) => query.rows).length;
+      try {
+        do {
+          await this.#addPage(ranges, signal, Math.min(wanted, PAGE_SIZE_MAX));
+          wanted -= PAGE_SIZE_MAX;
+        } while (wanted > 0 && ranges.at(-1)?.last !== undefined);
+      } finally {
+        if (!signal.aborted) [this.#ranges, this.#isOutdated] = [ranges, false];
+      }
+    });
+  }
+
   readonly #loadMore = (): void => {
-    const signal = this.#watcher?.signal;
+    const isWatched = this.#told && !this.#queries.signal.aborted;
     const isComplete = this.#ranges.length > 0 && !this.#state.hasMore;
-    if (!signal || this.#isLoading || isComplete) return;
+    if (isWatched && !this.#isLoading && !isComplete)
+      this.#showLoading((signal) => this.#addPage(this.#ranges, signal));
+  };
+
+  #showLoading(load: (signal: AbortSignal) => Promise<void>): void {
+    const { signal } = this.#queries;
     const show = (isLoading: boolean, error?: KalamError) => {
       if (signal.aborted) return;
       this.#isLoading = isLoading;
@@ -101,31 +129,33 @@ export class LiveList<T> {
       this.#tell();
     };
     show(true);
-    this.#addPage(signal).then(
+    load(signal).then(
       () => show(false),
       (error: KalamError) => show(false, error),
     );
-  };
+  }
 
   /** Ranges of equal size become one, as digits carry in a binary number: a thousand pages are ten subscriptions at most. */
-  async #addPage(signal: AbortSignal): Promise<void> {
+  async #addPage(
+    ranges: Range<T>[],
+    signal: AbortSignal,
+    rowsMin = 0,
+  ): Promise<void> {
     const { by, pageSize = PAGE_SIZE } = this.#options;
-    const ranges = this.#ranges;
+    const size = Math.max(pageSize, rowsMin);
     const ahead = await this.#load(signal, {
       after: ranges.at(-1)?.last,
-      limit: pageSize + 1,
+      limit: size + 1,
     });
-    ahead.close();
     const last =
-      ahead.rows.length > pageSize
-        ? (ahead.rows[pageSize - 1] as Row)[by]
-        : undefined;
+      ahead.rows.length > size ? (ahead.rows[size - 1] as Row)[by] : undefined;
     let [kept, pages] = [ranges.length, 1];
     for (; ranges[kept - 1]?.pages === pages; kept -= 1) pages *= 2;
+    // Until then it hears of a resync that would move the end of the page.
     const query = await this.#load(signal, {
       after: ranges[kept - 1]?.last,
       last,
-    });
+    }).finally(() => ahead.close());
     for (const range of ranges.splice(kept)) range.query.close();
     ranges.push({ query, pages, last });
     query.onRows(() => this.#tell());
@@ -149,7 +179,10 @@ export class LiveList<T> {
     if (last !== undefined) sql += ` AND ${by} ${within} $${params.push(last)}`;
     sql += ` ORDER BY ${by} ${order}`;
     if (limit) sql += ` LIMIT $${params.push(limit)}`;
-    const query = this.#client.live<T>(sql, params, { signal });
+    const query = this.#client.live<T>(sql, params, {
+      signal,
+      onResync: (reason) => reason !== "window_reloaded" && this.#begin(),
+    });
     try {
       await query.ready();
     } catch (error) {
@@ -161,7 +194,7 @@ export class LiveList<T> {
 
   #tell(): void {
     this.#state = this.#current();
-    this.#watcher?.told();
+    this.#told?.();
   }
 
   #current(): LiveListState<T> {
@@ -169,12 +202,14 @@ export class LiveList<T> {
     const error = this.#error ?? queries.find((query) => query.error)?.error;
     const slowest =
       queries.find(({ status }) => status !== "live") ?? queries[0];
+    const status =
+      slowest && this.#isOutdated ? "catching_up" : slowest?.status;
     return {
       rows: queries.flatMap(({ rows }) => rows),
-      status: error ? "failed" : (slowest?.status ?? "loading"),
+      status: error ? "failed" : (status ?? "loading"),
       error,
       hasMore: this.#ranges.at(-1)?.last !== undefined,
-      isLoadingMore: this.#isLoading && queries.length > 0,
+      isLoadingMore: this.#isLoading && !this.#isOutdated && queries.length > 0,
       loadMore: this.#loadMore,
     };
   }

@@ -6,6 +6,8 @@ export interface Platform {
   loadModule: LoadModule;
   /** An open socket keeps the program from ending. */
   endsWhenIdle?: true;
+  /** `fetch` may send a request again by itself. */
+  repeatsPosts?: true;
   /** The standard's, or one like it; at once where it is there. */
   loadSocket: () => SocketConstructor | Promise<SocketConstructor>;
 }

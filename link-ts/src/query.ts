@@ -1,7 +1,6 @@
 import type { TokenSource } from "./auth.js";
 import { KalamError, unlessAborted } from "./errors.js";
 import type { Envelope, Http } from "./http.js";
-import { newRequestId } from "./request-id.js";
 import type { QueryOptions } from "./types.js";
 import { toCell } from "./values.js";
 
@@ -25,7 +24,7 @@ export async function runQuery(
     sql,
     params: params?.length ? params.map(toCell) : undefined,
     namespace_id: namespace,
-    request_id: requestId ?? newRequestId(),
+    request_id: requestId,
   });
   const token = await unlessAborted(tokens.get("use"), signal);
   try {

@@ -86,6 +86,6 @@ export function named(table: string): string {
   return table;
 }
 
-function invalid(message: string): KalamError {
+export function invalid(message: string): KalamError {
   return new KalamError({ code: "INVALID_INPUT", message });
 }

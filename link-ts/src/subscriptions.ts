@@ -102,7 +102,11 @@ export class Subscriptions {
   ): LiveQuery<T> {
     const cells = toParams(params);
     const entry = this.#enter(sql, options.signal, {
-      take: (event, json) => query.take(event, json),
+      take: (event, json) => {
+        query.take(event, json);
+        if (event.type === "resync")
+          guarded(() => options.onResync?.(event.reason));
+      },
       setFailure: (error) => query.setFailure(error),
       setStopped: (error) => query.setFailure(error),
       isLoading: () => query.status === "loading",

@@ -178,7 +178,7 @@ class Writer<T extends object> {
         if (stored.length === 0)
           throw new KalamError({
             code: "NOT_FOUND",
-            message: `a row of ${this.#table} that was to be updated is gone`,
+            message: `a row of ${this.#table} that was to be updated is gone, or may not be changed`,
           });
         arrivals.push(...stored.map((row) => this.#arrival(row)));
       }
@@ -198,8 +198,18 @@ class Writer<T extends object> {
       ({ original }) =>
         `(${conditions(this.#keyValues(original as Row), params)})`,
     );
-    const sql = `DELETE FROM ${this.#table} WHERE ${filters.join(" OR ")}`;
-    const send = () => writePatiently(this.client, sql, params);
+    const rows = `FROM ${this.#table} WHERE ${filters.join(" OR ")}`;
+    const send = async () => {
+      const run = (sql: string) => writePatiently(this.client, sql, params);
+      const { results } = await run(`DELETE ${rows}`);
+      if (results[0]?.row_count === mutations.length) return;
+      // Somebody else was first, or a policy keeps a row, which is no error to the server.
+      if ((await run(`SELECT 1 ${rows} LIMIT 1`)).rows().length > 0)
+        throw new KalamError({
+          code: "PERMISSION_DENIED",
+          message: `a row of ${this.#table} may not be deleted`,
+        });
+    };
     // Does not wait for the answer: the row may go, and another of its key come, before.
     await this.#turns.take(mutations, send, (answer) =>
       Promise.all(

@@ -6,6 +6,7 @@ import type { TransactionStatement } from "./types.js";
 /** One request of statements that each count their parameters from `$1`. The core must be loaded. */
 export function inTransaction(
   statements: readonly TransactionStatement[],
+  enclose = (text: string) => text,
 ): Statement {
   const params: unknown[] = [];
   const texts = statements.map((statement, index) => {
@@ -24,7 +25,7 @@ export function inTransaction(
         message: `statement ${index + 1} names other parameters than the ${own.length} it is given`,
       });
     for (const param of own) params.push(param);
-    return text;
+    return enclose(text);
   });
   return { sql: ["BEGIN", ...texts, "COMMIT"].join("; "), params };
 }

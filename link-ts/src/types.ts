@@ -77,7 +77,7 @@ export interface StatementResult {
 }
 
 /**
- * The answer to {@link KalamClient.query}.
+ * The answer to {@link Queries.query}.
  *
  * @example
  * ```ts
@@ -259,6 +259,8 @@ export interface LiveOptions {
   /** Rows a batch of the load. */
   batchSize?: number;
   signal?: AbortSignal;
+  /** Hears when the rows are loaded anew, with the server's reason: `rights_changed`, `schema_changed`, … */
+  onResync?: (reason: string) => void;
 }
 
 /**

@@ -1,12 +1,12 @@
 // @ts-check
 // Answers "@assistant <word>" with what the room has said about it: node assistant.mjs [address of the server]
 import { setTimeout as sleep } from "node:timers/promises";
-import { Auth, createClient, KalamError } from "kalam-link";
+import { Auth, createClient } from "kalam-link";
 
 /** @typedef {import("./src/schema").Messages} Message */
 
 const CALL = "@assistant ";
-const RETRY_AFTER_MS = 2_000;
+const WORD_MS = 80;
 
 const client = createClient({
   url: process.argv[2] ?? "http://localhost:8080",
@@ -15,51 +15,54 @@ const client = createClient({
 });
 
 /**
- * A language model would be asked here.
+ * A language model would be asked here. A service passes all policies, so it is this query that keeps to the room.
  * @param {Message} question
+ * @param {AbortSignal} signal
  */
-async function think({ id, room, body }) {
+async function* think({ id, room, body }, signal) {
   const word = body.slice(CALL.length).trim();
   const found = await client.queryOne(
     "SELECT author, body FROM messages WHERE room = $1 AND id < $2 AND strpos(lower(body), lower($3)) > 0 ORDER BY id LIMIT 1",
     [room, id, word],
+    { signal },
   );
-  return found
+  const text = found
     ? `First said by ${found.author}: “${found.body}”`
     : `Nobody has mentioned “${word}” here.`;
-}
-
-/**
- * @param {Message} question
- * @returns {Promise<void>}
- */
-async function answer(question) {
-  const { id, room } = question;
-  try {
-    await client.insert("typing", { author: "assistant", room });
-    await client.transaction(
-      [
-        [
-          "INSERT INTO messages (room, body) VALUES ($1, $2)",
-          [room, await think(question)],
-        ],
-        "DELETE FROM typing WHERE author = CURRENT_USER()",
-      ],
-      { requestId: `answer-${id}` },
-    );
-  } catch (error) {
-    if (!(error instanceof KalamError && error.retryable))
-      return console.error(error);
-    await sleep(RETRY_AFTER_MS);
-    return answer(question);
+  for (const piece of text.split(/(?= )/)) {
+    await sleep(WORD_MS, undefined, { signal });
+    yield piece;
   }
 }
 
-// Questions that were asked while the connection was gone come too.
-await client.follow(
-  "SELECT * FROM messages WHERE body LIKE $1",
-  /** @param {import("kalam-link").RowChanges<Message>} changes */
-  ({ rows }) => rows.forEach(answer),
-  { params: [`${CALL}%`], lastRows: 0 },
+/**
+ * A question may come twice. Then its answer is there already: complete, or broken off and written again.
+ * @param {import("kalam-link").TopicEvent<Message>} event
+ */
+async function answer({ row: question, signal }) {
+  const { room, id } = question;
+  const message = await client.queryOne(
+    `INSERT INTO messages (room, answers, body, is_writing) VALUES ($1, $2, '', true)
+     ON CONFLICT (room, answers) DO UPDATE SET is_writing = messages.is_writing RETURNING id, is_writing`,
+    [room, id],
+    { signal },
+  );
+  if (!message?.is_writing) return;
+  const key = { room, id: message.id };
+  await client.streamInto("messages", key, "body", think(question, signal), {
+    signal,
+  });
+  await client.update("messages", key, { is_writing: false }, { signal });
+}
+
+const stopping = new AbortController();
+for (const name of ["SIGINT", "SIGTERM"])
+  process.once(name, () => stopping.abort());
+
+client.presence("agents", { name: "assistant" });
+await client.consume(
+  "questions",
+  { group: "assistant", signal: stopping.signal },
+  answer,
 );
-client.presence("online", { room: "*" });
+await client.disconnect();

@@ -7,6 +7,7 @@ export * from "../index.js";
 
 const platform: Platform = {
   loadModule: () => unpack(packed),
+  repeatsPosts: true,
   loadSocket: () => {
     const socket = globalSocket();
     if (socket) return socket;

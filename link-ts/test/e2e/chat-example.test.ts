@@ -1,17 +1,23 @@
-// docs/examples/chat as its README says, with two people at it.
+// docs/examples/chat as its README says, with two people at it, and a stranger.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { Auth, createClient } from "../../dist/node.js";
 import { launch, Pages } from "../support/pages.js";
 import { FaultyProxy } from "../support/proxy.js";
-import { TestServer } from "../support/server.js";
+import { TestServer, until } from "../support/server.js";
 
 const example = join(import.meta.dirname, "../../../docs/examples/chat");
+const link = join(import.meta.dirname, "../../dist/browser.js");
 const dist = mkdtempSync(join(tmpdir(), "kalam-chat-"));
-const people = { anna: "Wonderland-1865", ben: "Builder-1999" };
+const people = {
+  anna: "Wonderland-1865",
+  ben: "Builder-1999",
+  cleo: "Alexandria-0069",
+};
 
 let server: TestServer;
 let pages: Pages;
@@ -37,18 +43,31 @@ beforeAll(async () => {
     cwd: example,
     stdio: "inherit",
   });
-  pages = new Pages(dist);
+  pages = new Pages(dist, { "/link.js": readFileSync(link, "utf8") });
   await pages.start();
   browser = await launch();
+  startAssistant();
+});
+
+function startAssistant(): void {
   assistant = spawn(
     process.execPath,
     [join(example, "assistant.mjs"), server.url],
     { stdio: "inherit" },
   );
-});
+}
+
+/** Resolves with its exit code. */
+function stopAssistant(signal: NodeJS.Signals): Promise<number | null> {
+  const ended = new Promise<number | null>((resolve) =>
+    assistant.once("exit", resolve),
+  );
+  assistant.kill(signal);
+  return ended;
+}
 
 afterAll(async () => {
-  assistant?.kill();
+  assistant?.kill("SIGKILL");
   await browser?.close();
   await pages?.stop();
   await server?.dispose();
@@ -58,13 +77,18 @@ afterAll(async () => {
 async function signIn(
   user: keyof typeof people,
   url = server.url,
+  watch: (page: Page) => void = () => {},
 ): Promise<Page> {
   const context = await browser.newContext({
-    viewport: { width: 900, height: 640 },
+    viewport: { width: 1100, height: 640 },
   });
   onTestFinished(() => context.close());
   context.setDefaultTimeout(90_000);
   const page = await context.newPage();
+  const errors: Error[] = [];
+  page.on("pageerror", (error) => errors.push(error));
+  onTestFinished(() => expect(errors).toEqual([]));
+  watch(page);
   await page.goto(`${pages.url}/?server=${encodeURIComponent(url)}`);
   await page.fill("input[name=user]", user);
   await page.fill("input[name=password]", people[user]);
@@ -93,9 +117,70 @@ const shows = (page: Page, count: number) =>
   page.waitForFunction(
     (count) =>
       document.querySelectorAll(".bubble").length === count &&
-      !document.querySelector(".unsent"),
+      !document.querySelector(".unsent, .bubble[aria-busy=true]"),
     count,
   );
+
+async function fill(page: Page, label: string, text: string): Promise<void> {
+  await page.getByLabel(label).fill(text);
+  await page.getByLabel(label).press("Enter");
+}
+
+async function createRoom(page: Page, name: string): Promise<void> {
+  await fill(page, "New room", name);
+  await page.waitForSelector(`h2:text-is("# ${name}")`);
+}
+
+/** Keeps every frame and every answer that a page receives. */
+class Received {
+  readonly frames: string[] = [];
+  readonly #answers: Promise<string>[] = [];
+
+  readonly watch = (page: Page): void => {
+    page.on("websocket", (socket) =>
+      socket.on("framereceived", ({ payload }) =>
+        this.frames.push(String(payload)),
+      ),
+    );
+    page.on("requestfinished", (request) => {
+      const text = request.response().then((answer) => answer?.text() ?? "");
+      // One that cannot be read fails `all`, unless it came after the test, when the page was closed.
+      text.catch(() => {});
+      this.#answers.push(text);
+    });
+  };
+
+  async all(): Promise<string> {
+    return [...this.frames, ...(await Promise.all(this.#answers))].join("\n");
+  }
+}
+
+/** A client of that user, without the page. */
+function clientOf(user: keyof typeof people) {
+  const auth = Auth.basic(user, people[user]);
+  return createClient({ url: server.url, auth, namespace: "chat_app" });
+}
+
+const PRIVATE = [
+  "rooms",
+  "members",
+  "invitations",
+  "messages",
+  "online",
+  "typing",
+];
+
+/** Has the page ask for more than it does by itself: it follows all tables whole, and `readAll` queries them. */
+async function askForEverything(page: Page, user: keyof typeof people) {
+  // As text, since vitest rewrites `import`.
+  await page.evaluate(`import("/link.js").then(async ({ Auth, createClient }) => {
+    const client = createClient({ url: "${server.url}", namespace: "chat_app", auth: Auth.basic("${user}", "${people[user]}") });
+    const tables = ${JSON.stringify(PRIVATE)};
+    await Promise.all(tables.map((table) => client.live("SELECT * FROM " + table).ready()));
+    globalThis.readAll = () => Promise.all(tables.map(async (table) => (await client.query("SELECT * FROM " + table)).rows().length));
+  })`);
+  return () => page.evaluate<number[]>("readAll()");
+}
 
 test("the types of the tables are those that the shell writes", () => {
   const written = server.shell("gen", "ts", "--namespace", "chat_app");
@@ -212,6 +297,205 @@ test("10,000 older messages come by scrolling, each once, and stay live", {
   );
   await shows(page, count - 3);
   await screenshot(page, "chat-history");
+});
+
+test("a private room: two share it, and a stranger's browser receives nothing of it", {
+  timeout: 240_000,
+}, async () => {
+  const [toBen, toCleo] = [new Received(), new Received()];
+  const cleo = await signIn("cleo", server.url, toCleo.watch);
+  const readAll = await askForEverything(cleo, "cleo");
+  const anna = await signIn("anna");
+  const ben = await signIn("ben", server.url, toBen.watch);
+
+  await createRoom(anna, "surprise-party");
+  await say(anna, "The cake hides in the boathouse");
+  await shows(anna, 1);
+  await fill(anna, "User name", "ben");
+  await anna.waitForSelector(".invited:has-text('ben')");
+  await ben.waitForSelector(
+    ".invitations:has-text('anna invites you to # surprise-party')",
+  );
+  expect(await toBen.all()).not.toContain("boathouse");
+  await screenshot(ben, "chat-invitation");
+  await ben.click("button:text-is('Accept')");
+  await ben.waitForSelector(".bubble:has-text('boathouse')");
+  await anna.waitForSelector(".member:has-text('ben')");
+  await anna.waitForSelector('.online:text-is("Here: anna, assistant, ben")');
+
+  await ben.type(".composer input", "@assistant cake");
+  await anna.waitForSelector(".typing:has-text('ben is typing')");
+  expect(await readAll()).toEqual(PRIVATE.map(() => 0));
+  await ben.press(".composer input", "Enter");
+  await shows(ben, 3);
+  const answer = "First said by anna: “The cake hides in the boathouse”";
+  expect((await lines(ben)).at(-1)).toBe(answer);
+  // It came piece by piece.
+  expect(toBen.frames.some((frame) => frame.includes('"body":"First"'))).toBe(
+    true,
+  );
+
+  await anna.click(".edit");
+  await anna
+    .getByLabel("Edited message")
+    .fill("The cake hides in the lighthouse");
+  await screenshot(anna, "chat-edit");
+  await anna.click("button:text-is('Save')");
+  await ben.waitForSelector(".bubble:has-text('lighthouse')");
+  await screenshot(ben, "chat-private");
+
+  const room = await clientOf("anna").queryOne<{ id: string }>(
+    "SELECT id FROM rooms WHERE name = 'surprise-party'",
+  );
+  await ben.click("button:text-is('Leave room')");
+  await ben.waitForSelector('h2:text-is("# general")');
+  await anna.waitForSelector('.online:text-is("Here: anna, assistant")');
+  await say(anna, "And the candles are in the shed");
+  await shows(anna, 4);
+
+  expect(await readAll()).toEqual(PRIVATE.map(() => 0));
+  await cleo.waitForSelector(".nowhere:has-text('You are in no room yet')");
+  expect(
+    await cleo
+      .locator("nav li, .bubble, .people, .online, .invitations article")
+      .count(),
+  ).toBe(0);
+  await screenshot(cleo, "chat-stranger");
+
+  // What is hers comes after all that, on the same sockets. It is the only row that they ever had.
+  await createRoom(ben, "book-club");
+  await fill(ben, "User name", "cleo");
+  await cleo.waitForSelector(".invitations:has-text('book-club')");
+  const rows = () =>
+    toCleo.frames.flatMap((frame) => {
+      const { rows = [], old_values = [] } = JSON.parse(frame);
+      return [...rows, ...old_values];
+    });
+  await until(() => rows().length >= 2, "the invitation on both sockets");
+  const invitation = expect.objectContaining({
+    guest: "cleo",
+    room_name: "book-club",
+  });
+  expect(rows()).toEqual([invitation, invitation]);
+  const [ofBen, ofCleo] = [
+    await toBen.all(),
+    (await toCleo.all()) + (await cleo.content()),
+  ];
+  for (const secret of [
+    room?.id,
+    "surprise-party",
+    "boathouse",
+    "lighthouse",
+    '"anna"',
+  ]) {
+    expect(ofBen).toContain(secret);
+    expect(ofCleo).not.toContain(secret);
+  }
+  for (const received of [ofBen, ofCleo])
+    expect(received).not.toContain("candles");
+
+  await cleo.click("button:text-is('Decline')");
+  await ben.waitForSelector(".invited", { state: "detached" });
+  await cleo.waitForSelector(".invitations article", { state: "detached" });
+  expect(await readAll()).toEqual(PRIVATE.map(() => 0));
+  await ben.setViewportSize({ width: 390, height: 720 });
+  await ben.emulateMedia({ colorScheme: "dark" });
+  await ben.click("nav button:has-text('general')");
+  await ben.waitForSelector(".messages[aria-busy=false]");
+  await screenshot(ben, "chat-phone");
+});
+
+test("nobody lets themselves into a room, or writes for another", async () => {
+  const [anna, ben, cleo] = [
+    clientOf("anna"),
+    clientOf("ben"),
+    clientOf("cleo"),
+  ];
+  const denied = async (client: typeof anna, ...statements: string[]) => {
+    for (const sql of statements)
+      await expect(client.query(sql), sql).rejects.toMatchObject({
+        code: "PERMISSION_DENIED",
+      });
+  };
+  const join = "INSERT INTO members (room) VALUES ('attic')";
+  await anna.transaction([
+    "INSERT INTO rooms (id, name) VALUES ('attic', 'attic')",
+    join,
+    "INSERT INTO invitations (room, guest, room_name) VALUES ('attic', 'ben', 'attic')",
+    "INSERT INTO messages (room, id, body) VALUES ('attic', 1, 'mine')",
+  ]);
+  await denied(
+    cleo,
+    join,
+    "INSERT INTO invitations (room, guest, room_name) VALUES ('attic', 'cleo', 'attic')",
+    "INSERT INTO messages (room, body) VALUES ('attic', 'hello')",
+    "INSERT INTO typing (room) VALUES ('attic')",
+    "INSERT INTO rooms (id, name) VALUES ('attic', 'attic') ON CONFLICT (id) DO UPDATE SET owner = 'cleo'",
+    "CONSUME FROM questions FROM EARLIEST",
+  );
+  expect(await cleo.update("rooms", { id: "attic" }, { owner: "cleo" })).toBe(
+    0,
+  );
+
+  await ben.query(join);
+  await denied(
+    ben,
+    "INSERT INTO members (room, name) VALUES ('attic', 'cleo')",
+    "INSERT INTO messages (room, author, body) VALUES ('attic', 'anna', 'hello')",
+    "INSERT INTO messages (room, body, answers) VALUES ('attic', 'hello', 1)",
+  );
+  const message = { room: "attic", id: 1n };
+  expect(await ben.update("messages", message, { body: "his" })).toBe(0);
+  expect(await ben.delete("members", { room: "attic", name: "anna" })).toBe(0);
+  await denied(
+    anna,
+    "UPDATE messages SET author = 'ben' WHERE room = 'attic' AND id = 1",
+  );
+
+  await anna.transaction([
+    "UPDATE rooms SET owner = NULL WHERE id = 'attic'",
+    "DELETE FROM members WHERE room = 'attic' AND name = 'anna'",
+  ]);
+  await denied(anna, join);
+  expect(await anna.update("messages", message, { body: "later" })).toBe(0);
+});
+
+test("a question has one answer, if the assistant dies over it and if it comes again", async () => {
+  const anna = await signIn("anna");
+  await createRoom(anna, "counting");
+  const long = Array.from({ length: 120 }, (_, index) => `n${index}`).join(" ");
+  await say(anna, long);
+  await say(anna, "@assistant n7");
+  await anna.waitForSelector(".bubble[aria-busy=true]:has-text('First')");
+  await stopAssistant("SIGKILL");
+  await screenshot(anna, "chat-writing");
+  await say(anna, "@assistant tea");
+  startAssistant();
+  await shows(anna, 5);
+  expect((await lines(anna)).slice(2)).toEqual([
+    `First said by anna: “${long}”`,
+    "@assistant tea",
+    "Nobody has mentioned “tea” here.",
+  ]);
+
+  expect(await stopAssistant("SIGTERM")).toBe(0);
+  const answers = () =>
+    server.shell(
+      "-F",
+      "json",
+      "-c",
+      "SELECT id, is_writing, body FROM chat_app.messages WHERE author = 'assistant' ORDER BY id",
+    );
+  const before = JSON.parse(answers());
+  server.shell("-c", "ALTER TOPIC chat_app.questions DROP GROUP 'assistant'");
+  startAssistant();
+  const caughtUp =
+    "SELECT lag FROM system.topics WHERE group_id = 'assistant' AND lag = 0";
+  await until(
+    () => JSON.parse(server.shell("-F", "json", "-c", caughtUp)).length === 1,
+    "all questions again",
+  );
+  expect(JSON.parse(answers())).toEqual(before);
 });
 
 test("a wrong password is told", async () => {

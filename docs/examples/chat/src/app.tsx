@@ -13,13 +13,13 @@ export function App() {
   const [signedIn, setSignedIn] = useState<SignedIn>();
   if (!signedIn)
     return <SignIn onDone={(client, user) => setSignedIn({ client, user })} />;
-  const leave = () => {
+  const signOut = () => {
     void signedIn.client.disconnect();
     setSignedIn(undefined);
   };
   return (
     <KalamProvider client={signedIn.client}>
-      <Chat user={signedIn.user} onLeave={leave} />
+      <Chat user={signedIn.user} onSignOut={signOut} />
     </KalamProvider>
   );
 }

@@ -1,10 +1,14 @@
-import { useLiveQuery } from "kalam-link/react";
-import { useState } from "react";
+import { useKalam, useLiveQuery } from "kalam-link/react";
+import { Fragment, useState } from "react";
 import { Avatar } from "./avatar";
 import { Composer } from "./composer";
+import { Invitations } from "./invitations";
+import { createRoom } from "./membership";
 import { Messages } from "./messages";
+import { NameForm } from "./name-form";
 import { Online } from "./online";
 import { useOutbox } from "./outbox";
+import { People } from "./people";
 import type { Rooms } from "./schema";
 import { Typing } from "./typing";
 
@@ -16,53 +20,71 @@ const STATUS = {
   failed: "Stopped",
 };
 
-export function Chat(props: { user: string; onLeave: () => void }) {
-  const [name, setName] = useState("general");
+export function Chat(props: { user: string; onSignOut: () => void }) {
+  const { user } = props;
+  const client = useKalam();
+  // No filter: the server gives each user their rooms, and others as soon as they join or leave.
   const { rows: rooms, status } = useLiveQuery<Rooms>(
     "SELECT * FROM chat_app.rooms ORDER BY name",
   );
+  const [chosen, choose] = useState<string>();
+  const room = rooms.find(({ id }) => id === chosen) ?? rooms[0];
   const outbox = useOutbox();
-  const room = rooms.find((other) => other.name === name);
   return (
     <div className="chat">
       <nav>
         <h1>Chat</h1>
         <ul>
-          {rooms.map((other) => (
-            <li key={other.name}>
+          {rooms.map(({ id, name }) => (
+            <li key={id}>
               <button
                 type="button"
-                aria-current={other.name === name}
-                onClick={() => setName(other.name)}
+                aria-current={id === room?.id}
+                onClick={() => choose(id)}
               >
-                # {other.name}
+                # {name}
               </button>
             </li>
           ))}
         </ul>
+        <NameForm
+          label="New room"
+          button="Create"
+          onName={(name) => createRoom(client, name).then(choose)}
+        />
+        <Invitations onJoined={choose} />
         <footer>
-          <Avatar name={props.user} />
-          <strong>{props.user}</strong>
-          <button type="button" onClick={props.onLeave}>
-            Leave
+          <Avatar name={user} />
+          <strong>{user}</strong>
+          <button type="button" onClick={props.onSignOut}>
+            Sign out
           </button>
         </footer>
       </nav>
-      <main>
-        <header>
-          <div>
-            <h2># {name}</h2>
-            <p>{room?.topic}</p>
-          </div>
-          <Online room={name} />
-          <output className="status" data-status={status}>
-            {STATUS[status]}
-          </output>
-        </header>
-        <Messages key={name} room={name} user={props.user} outbox={outbox} />
-        <Typing room={name} user={props.user} />
-        <Composer room={name} user={props.user} send={outbox.send} />
-      </main>
+      <header>
+        <div>
+          <h2>{room ? `# ${room.name}` : "Welcome"}</h2>
+          {room && <Online key={room.id} room={room.id} />}
+        </div>
+        <output className="status" data-status={status}>
+          {STATUS[status]}
+        </output>
+      </header>
+      {room ? (
+        <Fragment key={room.id}>
+          <main>
+            <Messages room={room.id} user={user} outbox={outbox} />
+            <Typing room={room.id} user={user} />
+            <Composer room={room} user={user} send={outbox.send} />
+          </main>
+          <People room={room} />
+        </Fragment>
+      ) : (
+        <main className="nowhere" hidden={status === "loading"}>
+          <h3>You are in no room yet</h3>
+          <p>Rooms are private. Create one, or wait for an invitation.</p>
+        </main>
+      )}
     </div>
   );
 }

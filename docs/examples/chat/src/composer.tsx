@@ -1,15 +1,17 @@
 import { useKalam } from "kalam-link/react";
 import { type FormEvent, useRef, useState } from "react";
+import type { Rooms } from "./schema";
 
 // Half the time to live of a row of `typing`.
 const TELL_EVERY_MS = 2_000;
 
 export function Composer(props: {
-  room: string;
+  room: Rooms;
   user: string;
   send: (room: string, body: string) => void;
 }) {
   const client = useKalam();
+  const typing = { room: props.room.id, author: props.user };
   const [body, setBody] = useState("");
   const toldAt = useRef(Number.NEGATIVE_INFINITY);
 
@@ -18,26 +20,25 @@ export function Composer(props: {
     const now = performance.now();
     if (text === "" || now - toldAt.current < TELL_EVERY_MS) return;
     toldAt.current = now;
-    const row = { author: props.user, room: props.room };
     // It is no loss if nobody hears of it.
-    client.insert("chat_app.typing", row).catch(() => {});
+    client.insert("chat_app.typing", typing).catch(() => {});
   };
 
   const submit = (event: FormEvent) => {
     event.preventDefault();
     const text = body.trim();
     if (text === "") return;
-    props.send(props.room, text);
+    props.send(props.room.id, text);
     setBody("");
     toldAt.current = Number.NEGATIVE_INFINITY;
-    client.delete("chat_app.typing", { author: props.user }).catch(() => {});
+    client.delete("chat_app.typing", typing).catch(() => {});
   };
 
   return (
     <form className="composer" onSubmit={submit}>
       <input
         aria-label="Message"
-        placeholder={`Message #${props.room}`}
+        placeholder={`Message #${props.room.name}, or ask @assistant`}
         value={body}
         onChange={(event) => change(event.target.value)}
       />

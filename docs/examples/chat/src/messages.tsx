@@ -1,10 +1,8 @@
 import { useLiveList } from "kalam-link/react";
-import { memo, type UIEvent, useLayoutEffect, useRef } from "react";
-import { Avatar } from "./avatar";
+import { type UIEvent, useLayoutEffect, useRef } from "react";
+import { Line } from "./line";
 import type { Outbox } from "./outbox";
 import type { Messages as Message } from "./schema";
-
-const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
 export function Messages(props: {
   room: string;
@@ -62,26 +60,3 @@ export function Messages(props: {
     </div>
   );
 }
-
-const Line = memo(function Line(props: {
-  message: Message;
-  isOwn: boolean;
-  isFirst: boolean;
-}) {
-  const { author, body, sent_at } = props.message;
-  return (
-    <li className={props.isOwn ? "message own" : "message"}>
-      {!props.isOwn &&
-        (props.isFirst ? (
-          <Avatar name={author} />
-        ) : (
-          <span className="avatar none" />
-        ))}
-      <div className="bubble">
-        {props.isFirst && !props.isOwn && <strong>{author}</strong>}
-        {body}
-        <small>{TIME.format(sent_at)}</small>
-      </div>
-    </li>
-  );
-});

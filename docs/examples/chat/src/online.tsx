@@ -1,19 +1,30 @@
 import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect } from "react";
-import type { Online as Visitor } from "./schema";
+import type { Agents, Online as Visitor } from "./schema";
 
 /** Who is in the room. The server deletes the row of a page that is closed or loses its connection. */
 export function Online({ room }: { room: string }) {
   const client = useKalam();
   useEffect(() => {
-    const here = client.presence("chat_app.online", { room });
+    const here = client.presence(
+      "chat_app.online",
+      { room },
+      {
+        onError: (error) => {
+          // The user has left the room, which is about to go from the page.
+          if (error.code !== "PERMISSION_DENIED") throw error;
+        },
+      },
+    );
     return () => here.close();
   }, [client, room]);
-  // The assistant is in every room.
-  const { rows } = useLiveQuery<Visitor>(
-    "SELECT name FROM chat_app.online WHERE room = ANY($1) ORDER BY name",
-    [[room, "*"]],
+  const { rows: people } = useLiveQuery<Visitor>(
+    "SELECT * FROM chat_app.online WHERE room = $1",
+    [room],
   );
-  const names = new Set(rows.map(({ name }) => name));
-  return <p className="online">Here: {[...names].join(", ")}</p>;
+  const { rows: agents } = useLiveQuery<Agents>(
+    "SELECT * FROM chat_app.agents",
+  );
+  const names = new Set([...people, ...agents].map(({ name }) => name));
+  return <p className="online">Here: {[...names].sort().join(", ")}</p>;
 }

@@ -32,7 +32,10 @@ export function SignIn(props: {
   return (
     <form className="sign-in" onSubmit={submit}>
       <h1>Chat</h1>
-      <p>Open this page in two windows, as anna and as ben.</p>
+      <p>
+        Open this page in several windows: anna and ben share rooms, and cleo
+        has none yet.
+      </p>
       <label>
         Server
         <input name="server" type="url" defaultValue={SERVER} required />

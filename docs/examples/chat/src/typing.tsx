@@ -6,7 +6,6 @@ export function Typing({ room, user }: { room: string; user: string }) {
   const { rows } = useLiveQuery<Typist>(
     "SELECT * FROM chat_app.typing WHERE room = $1",
     [room],
-    { keepPrevious: false },
   );
   const names = rows.map(({ author }) => author).filter((one) => one !== user);
   return (

@@ -1,0 +1,44 @@
+import { useKalam, useLiveQuery } from "kalam-link/react";
+import { useAction } from "./action";
+import { accept, decline } from "./membership";
+import type { Invitations as Invitation } from "./schema";
+
+/** Rooms that the user may join. */
+export function Invitations(props: { onJoined: (room: string) => void }) {
+  const client = useKalam();
+  const { rows } = useLiveQuery<Invitation>(
+    "SELECT * FROM chat_app.invitations WHERE guest = CURRENT_USER()",
+  );
+  const { run, isBusy, failure } = useAction();
+  const join = async (room: string) => {
+    await accept(client, room);
+    props.onJoined(room);
+  };
+  return (
+    <section className="invitations" aria-label="Invitations">
+      {rows.map(({ room, room_name, host }) => (
+        <article key={room}>
+          <p>
+            {host} invites you to <strong># {room_name}</strong>
+          </p>
+          <button
+            type="button"
+            className="primary"
+            disabled={isBusy}
+            onClick={() => run(() => join(room))}
+          >
+            Accept
+          </button>
+          <button
+            type="button"
+            disabled={isBusy}
+            onClick={() => run(() => decline(client, room))}
+          >
+            Decline
+          </button>
+        </article>
+      ))}
+      {failure && <p role="alert">{failure}</p>}
+    </section>
+  );
+}

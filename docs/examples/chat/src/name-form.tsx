@@ -1,0 +1,33 @@
+import { type FormEvent, useState } from "react";
+import { useAction } from "./action";
+
+/** Asks for the name of a room or a person. */
+export function NameForm(props: {
+  label: string;
+  button: string;
+  onName: (name: string) => Promise<unknown>;
+}) {
+  const [name, setName] = useState("");
+  const { run, isBusy, failure } = useAction();
+  const submit = (event: FormEvent) => {
+    event.preventDefault();
+    void run(async () => {
+      await props.onName(name.trim());
+      setName("");
+    });
+  };
+  return (
+    <form className="name-form" onSubmit={submit}>
+      <input
+        aria-label={props.label}
+        placeholder={props.label}
+        value={name}
+        onChange={(event) => setName(event.target.value)}
+      />
+      <button type="submit" disabled={isBusy || name.trim() === ""}>
+        {props.button}
+      </button>
+      {failure && <p role="alert">{failure}</p>}
+    </form>
+  );
+}

@@ -1,0 +1,55 @@
+import { useKalam, useLiveQuery } from "kalam-link/react";
+import { useAction } from "./action";
+import { Avatar } from "./avatar";
+import { invite, leave } from "./membership";
+import { NameForm } from "./name-form";
+import type { Invitations, Members, Rooms } from "./schema";
+
+/** Who belongs to the room and who is invited, with the ways in and out. */
+export function People({ room }: { room: Rooms }) {
+  const client = useKalam();
+  const { rows: members } = useLiveQuery<Members>(
+    "SELECT * FROM chat_app.members WHERE room = $1",
+    [room.id],
+  );
+  const { rows: invited } = useLiveQuery<Invitations>(
+    "SELECT * FROM chat_app.invitations WHERE room = $1",
+    [room.id],
+  );
+  const { run, isBusy, failure } = useAction();
+  const inviteGuest = async (guest: string) => {
+    if (members.some(({ name }) => name === guest))
+      throw new Error(`${guest} is a member already`);
+    await invite(client, room, guest);
+  };
+  return (
+    <aside className="people">
+      <h3>Members</h3>
+      <ul>
+        {members.map(({ name }) => (
+          <li key={name} className="member">
+            <Avatar name={name} />
+            <span>{name}</span>
+          </li>
+        ))}
+        {invited.map(({ guest }) => (
+          <li key={`invited ${guest}`} className="invited">
+            <Avatar name={guest} />
+            <span>{guest}</span>
+            <small>invited</small>
+          </li>
+        ))}
+      </ul>
+      <NameForm label="User name" button="Invite" onName={inviteGuest} />
+      <button
+        type="button"
+        className="leave"
+        disabled={isBusy}
+        onClick={() => run(() => leave(client, room.id))}
+      >
+        Leave room
+      </button>
+      {failure && <p role="alert">{failure}</p>}
+    </aside>
+  );
+}

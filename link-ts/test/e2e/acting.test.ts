@@ -1,0 +1,174 @@
+// A service that works for users: `as`, and texts that are written while they come.
+import { afterAll, beforeAll, expect, test } from "vitest";
+import * as browser from "../../dist/browser.js";
+import { Auth, createClient, type KalamClient } from "../../dist/node.js";
+import { TestServer, until } from "../support/server.js";
+
+const PASSWORD = "Secret-123!";
+
+let server: TestServer;
+let root: KalamClient;
+let service: KalamClient;
+/** Bodies of the service's requests. */
+const sent: { sql?: string; request_id?: string }[] = [];
+
+const options = () => ({
+  url: server.url,
+  namespace: "app",
+  auth: Auth.basic("agent", PASSWORD),
+  fetch: ((url, init) => {
+    sent.push(JSON.parse(String(init?.body ?? "{}")));
+    return fetch(url, init);
+  }) as typeof fetch,
+});
+
+beforeAll(async () => {
+  server = await TestServer.start();
+  root = createClient({
+    url: server.url,
+    auth: Auth.basic(server.user, server.password),
+  });
+  await root.query(`CREATE NAMESPACE app;
+    CREATE TABLE app.notes (id BIGINT PRIMARY KEY, body TEXT, author TEXT DEFAULT CURRENT_USER());
+    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service;
+    CREATE USER ada WITH PASSWORD '${PASSWORD}'`);
+  service = createClient(options());
+});
+
+afterAll(() => server.dispose());
+
+const bodyOf = async (id: bigint) =>
+  (
+    await service
+      .as("ada")
+      .queryOne("SELECT body FROM notes WHERE id = $1", [id])
+  )?.body;
+
+test.each([
+  "bob",
+  "Bob",
+  "o'hara''",
+  "$1 $& $2",
+  "x' (SELECT 1); --",
+  'a"b) ☀️',
+])("every call works on the rows of %s, and on no others", async (name) => {
+  await root.query("CREATE USER $1 WITH INTERNAL ROLE user", [name]);
+  const user = service.as(name);
+  expect(await user.insert("notes", { id: 1n, body: "a" })).toEqual([
+    { id: 1n, body: "a", author: name },
+  ]);
+  const { results, rows } = await user.transaction([
+    ["INSERT INTO notes (id) VALUES ($1) -- second", [2n]],
+    ["UPDATE notes SET body = $1 WHERE id = $2 RETURNING author", ["b", 1n]],
+  ]);
+  expect(results.map(({ as_user }) => as_user)).toEqual([name, name]);
+  expect(rows()).toEqual([{ author: name }]);
+  expect(await user.update("notes", { id: 2n }, { body: "c" })).toBe(1);
+  expect(await user.delete("notes", { id: 1n })).toBe(1);
+  await user.streamInto("notes", { id: 2n }, "body", ["d", "e"]);
+  expect((await user.query("SELECT id, body FROM notes")).rows()).toEqual([
+    { id: 2n, body: "de" },
+  ]);
+  expect(await service.queryOne("SELECT * FROM notes")).toBeUndefined();
+});
+
+test("nothing runs for the caller when the user or the statement is none", async () => {
+  const insert = "INSERT INTO notes (id) VALUES (9)";
+  for (const name of [
+    "",
+    "nobody",
+    "root",
+    "ada\\",
+    `ada\\' (${insert}) --`,
+    "ada\n",
+  ])
+    await expect(service.as(name).query(insert), name).rejects.toThrow();
+  expect(() => service.as(undefined as never)).toThrow();
+  for (const sql of [
+    `SELECT 1); ${insert}; SELECT (1`,
+    `SELECT 1; ${insert}`,
+  ]) {
+    const refusal = { code: "INVALID_INPUT" };
+    await expect(service.as("ada").query(sql)).rejects.toMatchObject(refusal);
+    await expect(service.as("ada").transaction([sql])).rejects.toMatchObject(
+      refusal,
+    );
+  }
+  expect(await service.queryOne("SELECT * FROM notes")).toBeUndefined();
+  expect(await bodyOf(9n)).toBeUndefined();
+});
+
+test("a write for a user has a request id only if it is given one, or a browser may repeat it", async () => {
+  const ada = service.as("ada");
+  await ada.insert("notes", { id: 10n });
+  expect(sent.at(-1)).not.toHaveProperty("request_id");
+  for (let round = 0; round < 2; round += 1)
+    await ada.insert("notes", { id: 11n }, { requestId: "once" });
+  await browser.createClient(options()).as("ada").insert("notes", { id: 12n });
+  expect(sent.at(-1)).toHaveProperty("request_id");
+  await service.executeAs("ada", "INSERT INTO notes (id) VALUES (13)");
+  expect(sent.at(-1)).toHaveProperty("request_id");
+});
+
+test("pieces that come during a write or its pause are one write, and the last one does not wait", async () => {
+  await service.as("ada").insert("notes", { id: 20n });
+  async function* tokens() {
+    yield "first";
+    await until(async () => (await bodyOf(20n)) === "first", "the first piece");
+    for (let count = 0; count < 1_000; count += 1) yield ".";
+  }
+  sent.length = 0;
+  const text = await service
+    .as("ada")
+    .streamInto("notes", { id: 20n }, "body", tokens(), { pauseMs: 3_600_000 });
+  expect(text).toBe(`first${".".repeat(1_000)}`);
+  expect(await bodyOf(20n)).toBe(text);
+  expect(sent.filter(({ sql }) => sql?.includes("UPDATE"))).toHaveLength(2);
+});
+
+test("each piece is written though no other follows it, and no pieces are an empty text", async () => {
+  await service.as("ada").insert("notes", { id: 21n });
+  async function* tokens() {
+    for (const text of ["a", "ab", "abc"]) {
+      yield text.slice(-1);
+      await until(async () => (await bodyOf(21n)) === text, text);
+    }
+  }
+  await service.as("ada").streamInto("notes", { id: 21n }, "body", tokens());
+  await service.as("ada").streamInto("notes", { id: 21n }, "body", []);
+  expect(await bodyOf(21n)).toBe("");
+});
+
+test("a failed write and a signal end the pieces, and their own failure is passed on", async () => {
+  const ada = service.as("ada");
+  await ada.insert("notes", { id: 22n });
+  let closed = 0;
+  async function* endless(each = () => {}) {
+    try {
+      for (;;) {
+        yield ".";
+        await new Promise(setImmediate);
+        each();
+      }
+    } finally {
+      closed += 1;
+    }
+  }
+  await expect(
+    ada.streamInto("notes", { id: 404n }, "body", endless()),
+  ).rejects.toMatchObject({ code: "NOT_FOUND" });
+  const stopping = new AbortController();
+  const stopped = endless(() => stopping.abort());
+  await expect(
+    ada.streamInto("notes", { id: 22n }, "body", stopped, {
+      signal: stopping.signal,
+    }),
+  ).rejects.toMatchObject({ name: "AbortError" });
+  const failing = endless(() => {
+    throw new Error("no model");
+  });
+  await expect(
+    ada.streamInto("notes", { id: 22n }, "body", failing),
+  ).rejects.toThrow("no model");
+  expect(closed).toBe(3);
+});

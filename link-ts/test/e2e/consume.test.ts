@@ -1,0 +1,466 @@
+// Workers of topics against a real server.
+import { spawnSync } from "node:child_process";
+import { setTimeout as sleep } from "node:timers/promises";
+import {
+  afterAll,
+  beforeAll,
+  beforeEach,
+  expect,
+  onTestFinished,
+  test,
+  vi,
+} from "vitest";
+import { WebSocket } from "ws";
+import {
+  Auth,
+  type ClientOptions,
+  type ConsumeOptions,
+  createClient,
+  type KalamClient,
+  type SocketConstructor,
+  type TopicEvent,
+  type TopicHandler,
+} from "../../dist/node.js";
+import { FaultyProxy } from "../support/proxy.js";
+import { TestServer, until } from "../support/server.js";
+
+interface Note {
+  id: number;
+}
+
+const PASSWORD = "Secret-123!";
+const USERS = Array.from({ length: 8 }, (_, index) => `user${index}`);
+const IS_LONG = !!process.env.KALAMDB_LONG_TESTS;
+
+let server: TestServer;
+let root: KalamClient;
+/** Of the test's table, and of its topic. */
+let name = "";
+let tests = 0;
+
+beforeAll(async () => {
+  server = await TestServer.start();
+  root = createClient({
+    url: server.url,
+    namespace: "app",
+    auth: Auth.basic(server.user, server.password),
+  });
+  await root.query(`CREATE NAMESPACE app;
+    CREATE USER agent WITH PASSWORD '${PASSWORD}' ROLE service;
+    CREATE USER ada WITH PASSWORD '${PASSWORD}';
+    ${USERS.map((user) => `CREATE USER ${user} WITH INTERNAL`).join(";")}`);
+});
+
+afterAll(() => server.dispose());
+
+beforeEach(async () => {
+  tests += 1;
+  name = `notes_${tests}`;
+  await root.query(`CREATE TABLE ${name} (id INT PRIMARY KEY);
+    CREATE TOPIC ${name} PARTITIONS 3; ALTER TOPIC ${name} ADD SOURCE ${name} ON INSERT`);
+});
+
+function connect(options: Partial<ClientOptions> = {}): KalamClient {
+  const client = createClient({
+    url: server.url,
+    namespace: "app",
+    auth: Auth.basic("agent", PASSWORD),
+    reconnect: { delayFirstMs: 20, delayMaxMs: 100 },
+    ...options,
+  });
+  onTestFinished(() => client.disconnect());
+  return client;
+}
+
+/** A client whose network can fail, and the statements that it has sent over its sockets. */
+async function distant() {
+  const proxy = new FaultyProxy(server.url);
+  await proxy.start();
+  onTestFinished(() => proxy.stop());
+  const sent: string[] = [];
+  class Overheard extends WebSocket {
+    override send(text: string): void {
+      sent.push(JSON.parse(text).sql ?? "");
+      super.send(text);
+    }
+  }
+  const far = connect({
+    url: proxy.url,
+    WebSocket: Overheard as unknown as SocketConstructor,
+  });
+  const count = (verb: string) =>
+    sent.filter((sql) => sql.startsWith(verb)).length;
+  return { far, proxy, sent, count };
+}
+
+/** Begins a worker, and returns a function that stops it. */
+function work<T = Note>(
+  handler: TopicHandler<T>,
+  options: Partial<ConsumeOptions<T>> = {},
+  client = connect(),
+) {
+  const stopping = new AbortController();
+  const working = client.consume(
+    name,
+    { group: "g", signal: stopping.signal, ...options },
+    handler,
+  );
+  return () => {
+    stopping.abort();
+    return working;
+  };
+}
+
+const write = (user: string, ...ids: number[]) =>
+  root.as(user).insert(
+    name,
+    ids.map((id) => ({ id })),
+  );
+
+const groupHas = (condition: string) =>
+  until(
+    async () =>
+      !!(await root.queryOne(
+        `SELECT 1 FROM system.topics WHERE topic_id = 'app.${name}' AND group_id = 'g' AND ${condition}`,
+      )),
+    condition,
+  );
+
+/** What a handler waits for until the test opens it. */
+function gate() {
+  let open = () => {};
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return { open, opened };
+}
+
+test("rows have the values of a query, also after their table has changed or gone", async () => {
+  const events: TopicEvent[] = [];
+  const stop = work<Record<string, unknown>>((event) => events.push(event));
+  await write("ada", 1);
+  await groupHas("lag = 0");
+  await root.query(`ALTER TABLE ${name} ADD COLUMN big BIGINT; ALTER TABLE ${name} ADD COLUMN at TIMESTAMP;
+    ALTER TABLE ${name} ADD COLUMN bytes BYTES; ALTER TABLE ${name} ADD COLUMN doc JSON; ALTER TABLE ${name} ADD COLUMN ratio DOUBLE;
+    ALTER TOPIC ${name} ADD SOURCE ${name} ON UPDATE WITH (payload = 'diff');
+    ALTER TOPIC ${name} ADD SOURCE ${name} ON DELETE WITH (payload = 'key')`);
+  const ada = root.as("ada");
+  const big = 2n ** 63n - 1n;
+  const [stored] = await ada.insert(name, {
+    id: 2,
+    big,
+    at: "9999-12-31T23:59:59.999999Z",
+    bytes: Uint8Array.of(1, 2),
+    doc: { a: 1 },
+    ratio: 1e18,
+  });
+  await ada.update(name, { id: 2 }, { big: 7n });
+  await ada.delete(name, { id: 2 });
+  await groupHas("lag = 0");
+  await stop();
+  const _seq = expect.any(String);
+  expect(events.map(({ op, row, old }) => [op, row, old])).toEqual([
+    ["insert", { id: 1, _seq }, undefined],
+    ["insert", { ...stored, _seq }, undefined],
+    ["update", { id: 2, big: 7n, _seq }, { big }],
+    ["delete", { id: 2, _seq }, undefined],
+  ]);
+  expect(events[1]).toMatchObject({
+    user: "ada",
+    table: `app.${name}`,
+    offset: 1,
+    attempt: 1,
+    time: expect.any(Date),
+  });
+
+  await root.query(`DROP TABLE ${name}`);
+  const cells: unknown[] = [];
+  const stopLate = work<{ big?: string }>(({ row }) => cells.push(row.big), {
+    group: "late",
+  });
+  await until(() => cells.length === 4, "the messages of a dropped table");
+  await stopLate();
+  expect(cells[1]).toBe(String(big));
+});
+
+test("users are handled at the same time, as many as may, and each in order", async () => {
+  for (const user of USERS) await write(user, 1, 2, 3, 4, 5);
+  const { open, opened } = gate();
+  const running = new Set<string>();
+  const seen = new Map(USERS.map((user) => [user, [] as number[]]));
+  const faults: string[] = [];
+  const stop = work(
+    async ({ user, row }) => {
+      if (running.has(user) || running.size === 3) faults.push(user);
+      if (running.add(user).size === 3) open();
+      await opened;
+      await new Promise(setImmediate);
+      seen.get(user)?.push(row.id);
+      running.delete(user);
+    },
+    { concurrency: 3 },
+  );
+  await groupHas("lag = 0");
+  await stop();
+  expect(faults).toEqual([]);
+  expect([...seen.values()]).toEqual(USERS.map(() => [1, 2, 3, 4, 5]));
+});
+
+test("a message whose handler throws comes again, before the next of its user", async () => {
+  const { far, sent } = await distant();
+  await write("user0", 1, 2);
+  const seen: string[] = [];
+  const errors: unknown[] = [];
+  const stop = work(
+    ({ row, attempt }) => {
+      seen.push(`${row.id} at ${attempt}`);
+      if (row.id === 1 && attempt < 3) throw "not yet";
+    },
+    { onError: (error, { attempt }) => errors.push([error, attempt]) },
+    far,
+  );
+  await groupHas("lag = 0");
+  await stop();
+  expect(seen).toEqual(["1 at 1", "1 at 2", "1 at 3", "2 at 1"]);
+  expect(errors).toEqual([
+    ["not yet", 1],
+    ["not yet", 2],
+  ]);
+  expect(sent.flatMap((sql) => /DELAY \d+/.exec(sql) ?? [])).toEqual([
+    "DELAY 1",
+    "DELAY 2",
+  ]);
+});
+
+test("a stop lets handlers end, acknowledges them, and gives back what comes later", async () => {
+  const { far, count } = await distant();
+  await far.connect();
+  await write("user0", 1);
+  const { open, opened } = gate();
+  const events: TopicEvent<Note>[] = [];
+  const stop = work(
+    async (event) => {
+      events.push(event);
+      await opened;
+    },
+    {},
+    far,
+  );
+  await until(
+    () => events.length === 1 && count("CONSUME") === 2,
+    "a handler, and a wait for more",
+  );
+  const stopped = stop();
+  open();
+  await stopped;
+  expect(
+    await root.queryOne(
+      `SELECT lag FROM system.topics WHERE topic_id = 'app.${name}'`,
+    ),
+  ).toEqual({ lag: 0n });
+  await write("user1", 2);
+  await until(() => count("NACK") === 1, "the late message is given back");
+  await groupHas("lag = 1 AND in_flight = 0");
+  expect(events.map(({ signal }) => signal.aborted)).toEqual([false]);
+});
+
+test("a lost connection aborts a handler, and its message waits for it to end", async () => {
+  const { far, proxy } = await distant();
+  await write("user0", 1, 2);
+  const { open, opened } = gate();
+  const steps: string[] = [];
+  const stop = work(
+    async ({ row, signal }) => {
+      steps.push(`begin ${row.id}`);
+      signal.addEventListener("abort", () => steps.push("abort"));
+      await opened;
+      steps.push(`end ${row.id}`);
+    },
+    {},
+    far,
+  );
+  await until(() => steps.length === 1, "the handler");
+  proxy.isRefusing = true;
+  proxy.cut();
+  await groupHas("in_flight = 0");
+  proxy.isRefusing = false;
+  await groupHas("in_flight = 1");
+  open();
+  await groupHas("lag = 0");
+  await stop();
+  expect(steps).toEqual([
+    "begin 1",
+    "abort",
+    "end 1",
+    "begin 1",
+    "end 1",
+    "begin 2",
+    "end 2",
+  ]);
+});
+
+test("an acknowledgement without an answer is sent again", async () => {
+  const { far, proxy, count } = await distant();
+  await write("user0", 1);
+  proxy.losesAnswerWith = "Acknowledged";
+  const seen: number[] = [];
+  const stop = work(({ row }) => seen.push(row.id), {}, far);
+  await until(() => count("ACK") === 2, "the second ACK");
+  await stop();
+  expect(seen).toEqual([1]);
+});
+
+test("a long handler keeps its message, and is aborted when that is gone", {
+  timeout: 240_000,
+}, async () => {
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { far, count } = await distant();
+  await write("user0", 1);
+  const events: TopicEvent<Note>[] = [];
+  const stop = work(
+    async (event) => {
+      events.push(event);
+      await new Promise((resolve) =>
+        event.signal.addEventListener("abort", resolve),
+      );
+    },
+    { concurrency: 1 },
+    far,
+  );
+  await until(() => events.length === 1, "the handler");
+  // The long form outlasts the minute for which the server waits.
+  for (let round = 1; round <= 4; round += 1) {
+    if (IS_LONG) await sleep(20_000);
+    vi.advanceTimersByTime(20_000);
+    expect(count("KEEP")).toBe(round);
+    await groupHas("in_flight = 1");
+  }
+  expect(events[0]?.signal.aborted).toBe(false);
+  await root.query(`ALTER TOPIC ${name} DROP GROUP 'g'`);
+  vi.advanceTimersByTime(20_000);
+  await stop();
+  expect([events.length, count("ACK"), vi.getTimerCount()]).toEqual([1, 0, 0]);
+});
+
+test("workers lose nothing and keep the order through cut connections and a crash of the server", async () => {
+  const each = IS_LONG ? 500 : 30;
+  const ids = Array.from({ length: each }, (_, index) => index + 1);
+  for (const user of USERS) await write(user, ...ids);
+  const seen = new Map(USERS.map((user) => [user, [] as number[]]));
+  let handled = 0;
+  const stops = [];
+  for (const { far, proxy } of [await distant(), await distant()])
+    stops.push(
+      work(
+        async ({ user, row }) => {
+          seen.get(user)?.push(row.id);
+          handled += 1;
+          if (handled % 37 === 0) proxy.cut();
+          await sleep(1);
+        },
+        { concurrency: 3 },
+        far,
+      ),
+    );
+  await until(() => handled > each, "some messages");
+  await server.stop("SIGKILL");
+  await server.start();
+  for (const user of USERS)
+    await until(() => !!seen.get(user)?.includes(each), `all of ${user}`);
+  await groupHas("lag = 0");
+  await Promise.all(stops.map((stop) => stop()));
+  for (const some of seen.values()) {
+    expect([...new Set(some)]).toEqual(ids);
+    expect(some).toEqual([...some].sort((a, b) => a - b));
+  }
+});
+
+test("a worker goes on when the server refuses messages for coming too fast", async () => {
+  const strict = await TestServer.start({
+    KALAMDB_SERVER_BEHIND_PROXY: "true",
+    KALAMDB_WEBSOCKET_MESSAGES_PER_SECOND: "5",
+  });
+  onTestFinished(() => strict.dispose());
+  strict.shell(
+    "-c",
+    `CREATE NAMESPACE app; CREATE USER ada WITH INTERNAL; CREATE TABLE app.${name} (id INT PRIMARY KEY);
+    CREATE TOPIC app.${name}; ALTER TOPIC app.${name} ADD SOURCE app.${name} ON INSERT;
+    EXECUTE AS USER ada (INSERT INTO app.${name} VALUES (1), (2), (3), (4), (5), (6))`,
+  );
+  const seen: number[] = [];
+  const client = connect({
+    url: strict.url,
+    auth: Auth.basic(strict.user, strict.password),
+  });
+  const stop = work(({ row }) => seen.push(row.id), {}, client);
+  await until(() => seen.length === 6, "all messages");
+  await stop();
+  expect(seen).toEqual([1, 2, 3, 4, 5, 6]);
+});
+
+test("a group may begin at the end, and rests while its client is disconnected", async () => {
+  await write("user0", 1);
+  const client = connect();
+  const seen: number[] = [];
+  const stop = work(({ row }) => seen.push(row.id), { from: "latest" }, client);
+  await groupHas("lag = 0");
+  await client.disconnect();
+  await write("user0", 2);
+  await groupHas("lag = 1 AND in_flight = 0");
+  await client.connect();
+  await groupHas("lag = 0");
+  await client.disconnect();
+  await stop();
+  expect(seen).toEqual([2]);
+});
+
+test("what does not pass ends it", async () => {
+  const fails = (
+    code: string,
+    client: KalamClient,
+    topic = name,
+    options = {},
+  ) =>
+    expect(
+      client.consume(topic, { group: "g", ...options }, () => {}),
+    ).rejects.toMatchObject({ code });
+  await fails("NOT_FOUND", connect(), "nothing");
+  await fails(
+    "PERMISSION_DENIED",
+    connect({ auth: Auth.basic("ada", PASSWORD) }),
+  );
+  await fails(
+    "INVALID_CREDENTIALS",
+    connect({ auth: Auth.basic("agent", "wrong") }),
+  );
+  await fails("INVALID_INPUT", connect(), `${name}; SELECT 1`);
+  for (const options of [
+    { from: "0; SELECT 1" },
+    { from: -1 },
+    { concurrency: 0 },
+    { concurrency: 1.5 },
+    { concurrency: 257 },
+  ])
+    await fails("INVALID_INPUT", connect(), name, options);
+  const dropped = fails("NOT_FOUND", connect());
+  await groupHas("lag = 0");
+  await root.query(`DROP TOPIC ${name}`);
+  await dropped;
+});
+
+test("a program of Node runs while it consumes, and ends when it has stopped", async () => {
+  await write("user0", 1);
+  const link = new URL("../../dist/node.js", import.meta.url);
+  const program = `import { Auth, createClient } from "${link}";
+    const client = createClient({ url: "${server.url}", auth: Auth.basic("agent", "${PASSWORD}") });
+    const stopping = new AbortController();
+    await client.consume("app.${name}", { group: "g", signal: stopping.signal }, () => stopping.abort());
+    console.log("stopped");`;
+  const ended = spawnSync(
+    process.execPath,
+    ["--input-type=module", "-e", program],
+    { encoding: "utf8", timeout: 100_000 },
+  );
+  expect(ended).toMatchObject({ status: 0, stdout: "stopped\n" });
+});

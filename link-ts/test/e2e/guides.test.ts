@@ -1,0 +1,16 @@
+// The guides run as they stand: their SQL, and then their TypeScript as one program, which prints what its comments say.
+import { expect, onTestFinished, test } from "vitest";
+import { blocksOf, runProgram } from "../support/documents.js";
+import { TestServer } from "../support/server.js";
+
+test.each(["rooms", "agents"])("the guide to %s", async (name) => {
+  const path = `docs/guides/${name}.md`;
+  const server = await TestServer.start();
+  onTestFinished(() => server.dispose());
+  for (const sql of blocksOf(path, "sql")) server.shell("-c", sql);
+  const program = blocksOf(path, "ts").join("\n");
+  const promised = [...program.matchAll(/console\.log\(.*\); \/\/ (.*)/g)];
+  expect(promised.length).toBeGreaterThan(0);
+  const said = await runProgram(program, server);
+  expect(said.map(String)).toEqual(promised.map(([, text]) => text));
+});

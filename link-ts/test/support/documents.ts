@@ -1,0 +1,55 @@
+// The code of the documents, run as it stands there.
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import * as tanstackDb from "@tanstack/db";
+import ts from "typescript";
+import * as link from "../../dist/node.js";
+import * as collections from "../../dist/tanstack-db.js";
+import type { TestServer } from "./server.js";
+
+const modules: Record<string, unknown> = {
+  "kalam-link": link,
+  "kalam-link/tanstack-db": collections,
+  "@tanstack/db": tanstackDb,
+};
+
+const AsyncFunction = (async () => {}).constructor as new (
+  ...parts: string[]
+) => (...values: unknown[]) => Promise<void>;
+
+/** The blocks of a language, but for those that show an error. `path` is from the root of the repository. */
+export function blocksOf(path: string, language: string): string[] {
+  const text = readFileSync(
+    join(import.meta.dirname, "../../..", path),
+    "utf8",
+  );
+  const block = new RegExp(`^\`\`\`${language}( first)?\n(.*?)^\`\`\`$`, "gms");
+  return [...text.matchAll(block)].map(([, , code]) => code ?? "");
+}
+
+/** Runs TypeScript against the server, with these variables, and returns what it printed. */
+export async function runProgram(
+  code: string,
+  server: TestServer,
+  given: Record<string, unknown> = {},
+): Promise<unknown[][]> {
+  const there = code
+    .replaceAll("http://localhost:8080", server.url)
+    .replace("the password that the server showed", server.password)
+    .replaceAll(/import \{(.*?)\} from (".*?");/g, "const {$1} = modules[$2];");
+  const { outputText } = ts.transpileModule(there, {
+    compilerOptions: {
+      target: ts.ScriptTarget.ES2022,
+      module: ts.ModuleKind.ESNext,
+    },
+  });
+  const said: unknown[][] = [];
+  const console = { log: (...words: unknown[]) => said.push(words) };
+  const variables = { ...given, modules, console };
+  // In a block, so that it may have variables of the same names.
+  const body = `{ ${outputText} }`;
+  await new AsyncFunction(...Object.keys(variables), body)(
+    ...Object.values(variables),
+  );
+  return said;
+}
