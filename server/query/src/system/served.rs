@@ -24,6 +24,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ("manifest", &["namespace_id", "table_name", "scope"]),
     ("metrics", &["sample_id"]),
     ("namespaces", &["namespace_id"]),
+    ("policies", &["namespace_id", "table_name", "policy_name"]),
     ("schemas", &["table_id", "schema_version"]),
     ("server_logs", &["log_id"]),
     ("sessions", &["session_id"]),

@@ -188,6 +188,7 @@ struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
+    #[expect(clippy::print_stdout, reason = "a test that fails shows its seed")]
     async fn begin(node: &'a TestNode, seed: u64) -> Self {
         println!("seed {seed}");
         let mut case = Self {
