@@ -28,7 +28,7 @@ export interface TopicEvent<T = Row> {
   offset: number;
   /** 1 at first, one more each time that it comes again; a restart of the server begins at 1. */
   attempt: number;
-  /** Aborted when the message is no longer this handler's. It comes again then, whatever the handler does. */
+  /** Aborted when the handler loses the message, which then comes again whatever the handler does. */
   signal: AbortSignal;
 }
 

@@ -73,7 +73,7 @@ pub struct ProviderLink {
 }
 
 impl ProviderLink {
-    /// Of an issuer and of a subject; OpenID Connect allows no longer subject.
+    /// The limit of an issuer and of a subject: the one that OpenID Connect sets for subjects.
     pub const TEXT_BYTES_MAX: usize = 255;
 
     /// What the account is found by.

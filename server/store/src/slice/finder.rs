@@ -88,8 +88,8 @@ impl<'a> Finder<'a> {
         }
     }
 
-    /// Whether no path that may be taken leads through rows far from those of the permit: a search then takes no longer for all
-    /// that is hidden. True without a permit.
+    /// Whether every key or index that a search may use stays near the rows of the permit, so that hidden rows elsewhere
+    /// do not slow it down. True without a permit.
     pub fn keeps_to_permit(self) -> Result<bool, Error> {
         let parts = self
             .reader
