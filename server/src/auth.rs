@@ -4,13 +4,13 @@
 //! Every check of a token looks at the account again (in memory), so a changed password or role, a dropped account and
 //! a logout take effect at once.
 
-pub(crate) mod extract;
+mod connection_auth;
+pub(crate) mod credentials;
 pub(crate) mod jwt;
 mod login;
 pub(crate) mod oidc;
-mod proof;
-pub(crate) mod rate;
-mod sponsor;
+pub(crate) mod rate_limit;
+mod user_tokens;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -25,13 +25,13 @@ use parking_lot::RwLock;
 use quick_cache::sync::Cache;
 
 use crate::http::Failure;
-use extract::Authorization;
+use credentials::Authorization;
 use jwt::{Claims, TokenKind, Tokens};
 use oidc::Providers;
 
+pub(crate) use connection_auth::Proof;
 pub(crate) use login::Session;
-pub(crate) use proof::Proof;
-pub(crate) use sponsor::{Asked, Sponsor};
+pub(crate) use user_tokens::{Asked, Sponsor};
 
 /// Tokens whose signature was checked and that need no second check. About 400 bytes each.
 const VERIFIED_MAX: usize = 10_000;

@@ -7,18 +7,18 @@ mod load;
 mod providers;
 mod proxies;
 mod reference;
-mod setting;
+mod value_types;
 
 pub use entry::{Entry, Origin};
 pub use load::{ConfigError, Overrides};
 pub use providers::ProviderList;
 pub use proxies::Proxies;
 pub use reference::reference;
-pub use setting::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
+pub use value_types::{DurabilitySetting, LogFormat, LogLevel, Origins, Secret};
 
 pub(crate) use providers::{AudienceClaim, KeySource, ProviderSetting};
-use setting::Setting;
-pub(crate) use setting::without_port;
+use value_types::Setting;
+pub(crate) use value_types::without_port;
 
 /// Declares `Config` and its sections together with what describes them.
 macro_rules! settings {

@@ -1,22 +1,22 @@
-//! The routes: one router, from which the OpenAPI description follows, and one [`edge`] that every request passes.
+//! The routes: one router, from which the OpenAPI description follows, and one [`middleware`] that every request passes.
 
 mod accept;
 pub(crate) mod auth;
 mod body;
-mod client;
+mod client_ip;
 pub(crate) mod cors;
-pub(crate) mod edge;
+mod drain_body;
 mod error;
-mod front;
 mod health;
 mod metrics;
+pub(crate) mod middleware;
 pub(crate) mod openapi;
 pub(crate) mod serve;
 mod sql;
+mod sql_fast_path;
 mod stream;
-mod token;
 mod topics;
-mod unread;
+mod user_tokens;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -32,15 +32,15 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::auth::Auth;
-use crate::auth::rate::RateLimit;
+use crate::auth::rate_limit::RateLimit;
 use crate::config::{Config, Secret};
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
-use crate::statements::Statements;
+use crate::statement_runner::Statements;
 use crate::ws::{self, Sockets};
 
 pub(crate) use error::Failure;
-pub(crate) use front::Front;
+pub(crate) use sql_fast_path::Front;
 
 pub(crate) use body::BodyLimits;
 
@@ -81,7 +81,7 @@ pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
     let (routes, api) = documented(&parts, &sql, config, &description).split_for_parts();
     let described = description.set(api).is_ok();
     debug_assert!(described, "the cell was made above");
-    let edge = Arc::new(edge::Edge::new(
+    let edge = Arc::new(middleware::Edge::new(
         Arc::clone(&parts.metrics),
         parts.lifecycle,
         body_limits(config),
@@ -91,7 +91,7 @@ pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
         .merge(extra)
         .fallback(no_route)
         .method_not_allowed_fallback(wrong_method)
-        .layer(from_fn_with_state(Arc::clone(&edge), edge::pass))
+        .layer(from_fn_with_state(Arc::clone(&edge), middleware::pass))
         .layer(cors::layer(
             config.security.allowed_origins.clone(),
             parts.reach,
@@ -191,7 +191,7 @@ fn auth_routes() -> OpenApiRouter<auth::AuthState> {
         .routes(routes!(auth::exchange))
         .routes(routes!(auth::refresh))
         .routes(routes!(auth::logout))
-        .routes(routes!(token::token))
+        .routes(routes!(user_tokens::token))
         .routes(routes!(auth::me))
         .routes(routes!(auth::status))
         .routes(routes!(auth::setup))

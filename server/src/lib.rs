@@ -1,21 +1,21 @@
 //! A KalamDB server: configuration, authentication, HTTP and the wiring of the parts below.
 
-mod announcement;
 pub mod args;
 mod auth;
 pub mod config;
-mod descriptors;
 mod error;
 mod http;
+mod local_discovery;
 pub mod logging;
 mod metrics;
 mod node;
+mod open_file_limit;
 mod secrets;
 pub mod shutdown;
-mod statements;
+mod statement_runner;
 mod ui;
 mod ws;
 
-pub use announcement::Announcement;
 pub use error::Error;
+pub use local_discovery::Announcement;
 pub use node::{FirstPassword, Node, recover};

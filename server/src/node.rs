@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use crate::auth::Auth;
 use crate::auth::jwt::Tokens;
 use crate::auth::oidc::Providers;
-use crate::auth::rate::RateLimit;
+use crate::auth::rate_limit::RateLimit;
 use crate::config::{Config, DurabilitySetting};
 use crate::error::Error;
 use crate::http::serve::Server;

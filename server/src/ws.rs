@@ -8,11 +8,11 @@
 //! What a message means is decided in `Conn`; here bytes become messages and messages bytes. One task has one socket,
 //! and everything that goes out leaves through its outbox. A socket that is silent has no buffers.
 
-mod answer;
+mod background_tasks;
 mod frames;
 mod gzip;
-mod jobs;
 mod outbox;
+mod query_result;
 mod socket;
 pub(crate) mod upgrade;
 
@@ -26,9 +26,9 @@ use crate::config::{Config, Origins};
 use crate::http::Reach;
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
-use crate::statements::Statements;
+use crate::statement_runner::Statements;
 
-use jobs::Turns;
+use background_tasks::Turns;
 pub(crate) use upgrade::Opening;
 
 /// What all sockets of a server share.

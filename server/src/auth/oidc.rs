@@ -9,8 +9,8 @@
 
 mod fetch;
 mod jwks;
-mod keys;
-mod rejections;
+mod key_cache;
+mod rejection_log;
 mod token;
 
 use std::sync::Arc;
@@ -24,13 +24,13 @@ use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::login::to_its_end;
-use super::rate::RateLimit;
+use super::rate_limit::RateLimit;
 use super::{Access, Auth, Means, Session, VERIFIED_MAX, failure_of};
 use crate::config::{OidcConfig, ProviderSetting};
 use crate::error::Error;
 use crate::http::Failure;
-use keys::{Edition, Keys};
-use rejections::{RejectionLog, quoted};
+use key_cache::{Edition, Keys};
+use rejection_log::{RejectionLog, quoted};
 use token::{Claims, Signed};
 
 /// The providers of the configuration.

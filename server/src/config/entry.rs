@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::Config;
-use super::setting::Setting;
+use super::value_types::Setting;
 
 /// Where a value comes from, weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use kalam_model::{ProviderLink, UserId};
 use reqwest_of_object_store::Url;
 use serde::{Deserialize, Serialize};
 
-use super::setting::Setting;
+use super::value_types::Setting;
 
 /// Each has a task that keeps its keys.
 const PROVIDERS_MAX: usize = 32;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
-use super::setting::{Setting, list, toml_list};
+use super::value_types::{Setting, list, toml_list};
 
 /// Addresses and networks of proxies that say for whom they ask.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use kalam_link_core::ErrorCode;
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
-use super::edge::REQUEST_ID;
+use super::middleware::REQUEST_ID;
 use super::{Failure, Reach};
 use crate::config::{Origins, without_port};
 

@@ -12,10 +12,10 @@ use kalam_link_core::ErrorCode;
 use subtle::ConstantTimeEq as _;
 
 use super::Reach;
-use super::client::FORWARDED_FOR;
+use super::client_ip::FORWARDED_FOR;
 use super::error::Failure;
 use crate::auth::Auth;
-use crate::auth::extract::{Authorization, authorization};
+use crate::auth::credentials::{Authorization, authorization};
 use crate::metrics::Metrics;
 
 /// State of the route.

@@ -18,9 +18,9 @@ use tokio::task::JoinHandle;
 use tokio_util::task::TaskTracker;
 
 use crate::config::ServerConfig;
-use crate::descriptors::connections_max;
 use crate::http::Front;
 use crate::metrics::Metrics;
+use crate::open_file_limit::connections_max;
 use crate::shutdown::{Lifecycle, Signal};
 use crate::ws::Opening;
 

@@ -18,15 +18,15 @@ use kalam_query::{RequestMeta, RoundedParams, Unsent, WsOrigin, rounded_params};
 
 use super::accept::bytes_encoding;
 use super::body::{BodyLimits, parse};
-use super::edge::RequestId;
 use super::error::{Failure, json_answer, json_text, status_of};
+use super::middleware::RequestId;
 use super::openapi;
 use super::serve::Peer;
 use super::stream::{self, Format};
 use crate::auth::Auth;
-use crate::auth::extract::authorization;
+use crate::auth::credentials::authorization;
 use crate::metrics::RunningSql;
-use crate::statements::{Answer, Statements, milliseconds, rows_bytes, take_unsent};
+use crate::statement_runner::{Answer, Statements, milliseconds, rows_bytes, take_unsent};
 
 pub(super) const PATH: &str = "/v1/api/sql";
 

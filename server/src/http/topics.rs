@@ -28,7 +28,7 @@ use utoipa_axum::routes;
 use super::error::{Failure, TopicError, json};
 use super::serve::Peer;
 use super::sql::SqlState;
-use crate::auth::extract::authorization;
+use crate::auth::credentials::authorization;
 
 /// State of the routes.
 #[derive(Clone)]

@@ -24,11 +24,11 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::WaitForCancellationFuture;
 
-use super::answer::{Answered, answer, refuse};
+use super::background_tasks::{Done, Jobs};
 use super::frames::{Incoming, Kind, Reader, Violation, close, close_payload};
 use super::gzip;
-use super::jobs::{Done, Jobs};
 use super::outbox::{Outbox, SLICES_MAX};
+use super::query_result::{Answered, answer, refuse};
 use super::{Opening, Sockets};
 use crate::auth::{Proof, Sponsor};
 use crate::http::Failure;

@@ -18,7 +18,7 @@ use tungstenite::handshake::server::create_response_with_body;
 
 use super::Sockets;
 use crate::auth::Proof;
-use crate::auth::extract::{Authorization, authorization};
+use crate::auth::credentials::{Authorization, authorization};
 use crate::http::Failure;
 use crate::http::cors::{foreign_page, is_allowed};
 use crate::http::openapi;

@@ -2,13 +2,13 @@
 
 mod api_keys;
 mod credentials;
-mod issuer;
 mod lockout;
 mod login;
+mod mock_oidc_provider;
 mod oidc;
 mod sessions;
 mod slow_reader;
-mod tokens_of_users;
+mod user_tokens;
 
 use std::time::Duration;
 

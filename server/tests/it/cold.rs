@@ -1,9 +1,9 @@
 //! The cold tier as an administrator meets it: policies, folders, damage, backups and recovery.
 
 mod buckets;
-mod clients;
-mod faults;
-mod formats;
+mod client_compatibility;
+mod fault_proxy;
+mod format_versions;
 mod index_builds;
 mod leases;
 mod mock_bucket;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::generator::Numbers;
 use crate::harness::ServerProcess;
+use crate::text_generator::Numbers;
 
 const WRITERS: u64 = 8;
 /// Kills in the short form; `KALAMDB_LONG_TESTS=1` does thirty.

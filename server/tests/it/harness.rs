@@ -1,8 +1,8 @@
 //! A server of a test's own, with its data in a temporary folder and a free port: in this process ([`TestNode`]), or as
 //! the real program that can be killed ([`ServerProcess`]).
 
-mod answer;
 mod process;
+mod response;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,8 +16,8 @@ use reqwest::RequestBuilder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub use answer::Answer;
 pub use process::{ServerProcess, Session, program};
+pub use response::Answer;
 
 pub const ROOT_PASSWORD: &str = "root-password-of-tests";
 

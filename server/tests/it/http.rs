@@ -1,15 +1,15 @@
 //! HTTP as clients meet it: every route of the contract, the exact form of its answers, and what is refused.
 
 mod disconnect;
-mod drain;
-mod edge;
+mod disk_failures;
 mod envelope;
+mod graceful_shutdown;
+mod idempotency;
 mod limits;
-mod repeat;
+mod malformed_http;
+mod middleware;
 mod routes;
-mod storage;
 mod streams;
-mod wire;
 
 use serde_json::Value;
 

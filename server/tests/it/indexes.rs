@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::generator::Numbers;
 use crate::harness::{ServerProcess, Session};
+use crate::text_generator::Numbers;
 
 const ROWS: u64 = 100_000;
 const ROWS_LONG: u64 = 1_000_000;

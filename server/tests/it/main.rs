@@ -4,20 +4,20 @@
 mod auth;
 mod cold;
 mod config;
-mod contract;
 mod crash;
 mod docs;
 mod erasure;
 mod examples;
-mod generator;
 mod harness;
-mod hostile;
 mod http;
 mod indexes;
 mod isolation;
+mod malformed_input;
 mod scale;
 mod schema_changes;
+mod sql_coverage;
 mod sql_logic;
+mod text_generator;
 mod topics;
 mod ws;
 

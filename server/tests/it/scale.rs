@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::generator::{Numbers, message};
 use crate::harness::TestNode;
+use crate::text_generator::{Numbers, message};
 
 const USERS: u64 = 1_000;
 const MESSAGES_OF_A_USER: u64 = 100;

@@ -3,11 +3,11 @@
 mod access;
 mod chaos;
 mod client;
-mod disk;
 mod groups;
-mod incarnations;
+mod retention;
 mod routes;
 mod sources;
+mod stale_acks;
 
 use std::time::Duration;
 

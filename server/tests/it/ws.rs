@@ -2,18 +2,18 @@
 
 mod chaos;
 pub mod client;
-mod cost;
 mod frames;
-mod hostile;
+mod idle_cost;
 mod isolation;
+mod live_rows;
+mod misbehaving_clients;
 mod msgpack;
 mod old_clients;
 mod policies;
 mod protocol;
 mod proxy;
-mod raw;
+mod raw_client;
 mod restarts;
-mod view;
 
 use crate::harness::{Answer, TestNode};
 

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
 use super::jwks::Key;
-use super::rejections::quoted;
+use super::rejection_log::quoted;
 use crate::config::{KeySource, ProviderSetting};
 
 /// Of a discovery document or a key set, which have a few KB.

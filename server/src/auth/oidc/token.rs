@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value as Json;
 
 use super::refused;
-use super::rejections::quoted;
+use super::rejection_log::quoted;
 use crate::config::{AudienceClaim, ProviderSetting};
 use crate::http::Failure;
 

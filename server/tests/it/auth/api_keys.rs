@@ -6,7 +6,7 @@ use chrono::{TimeDelta, Utc};
 use kalam_link::{Auth, Client as Link};
 use serde_json::json;
 
-use super::tokens_of_users::token_for;
+use super::user_tokens::token_for;
 use super::{ENDED, INVALID, api_key, field, log_out, me, refresh, rows, socket, who};
 use crate::harness::{Answer, ServerProcess, TestNode};
 use crate::ws::client::Client;

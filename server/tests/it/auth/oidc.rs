@@ -10,7 +10,7 @@ use jsonwebtoken::{Algorithm, get_current_timestamp};
 use kalam_link::{Auth, Client as Link};
 use serde_json::{Value, json};
 
-use super::issuer::{AUDIENCE, DISCOVERY, Issuer, KEYS, Key, trusting};
+use super::mock_oidc_provider::{AUDIENCE, DISCOVERY, Issuer, KEYS, Key, trusting};
 use super::{
     ENDED, INVALID, field, log_in_with, log_out, me, refresh, rows, signed, socket, sql_with, who,
 };

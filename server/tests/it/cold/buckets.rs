@@ -13,7 +13,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 
-use super::faults::{Fault, Proxy};
+use super::fault_proxy::{Fault, Proxy};
 use super::{FLUSH, TABLE, TIERS, TOTALS, insert, refusal, replace_by_copy, run, until};
 use crate::harness::TestNode;
 

@@ -91,7 +91,8 @@ impl MockBucket {
     /// CREATE STORAGE for the type `s3` or `gcs`. The client of GCS signs its own token, so it contacts no other server.
     pub fn create_storage(&self, kind: &str) -> String {
         let credentials = if kind == "gcs" {
-            let key = BASE64_STANDARD.encode(include_bytes!("../auth/issuer/rsa-2048.der"));
+            let key =
+                BASE64_STANDARD.encode(include_bytes!("../auth/mock_oidc_provider/rsa-2048.der"));
             let pem =
                 format!("-----BEGIN RSA PRIVATE KEY-----\n{key}\n-----END RSA PRIVATE KEY-----\n");
             json!({"private_key": pem, "private_key_id": "1", "client_email": "test@example.com"})

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::{POLL, SETUP};
-use crate::generator::Numbers;
 use crate::harness::{ServerProcess, Session};
+use crate::text_generator::Numbers;
 
 const WRITERS: u64 = 16;
 const WORKERS: u64 = 4;

@@ -1,8 +1,8 @@
 //! The Rust client on bad networks: whatever happens between it and the server, its rows end equal to the query's (I6),
 //! and a reader that cannot follow costs the server nothing (I7).
 
-mod cuts;
-mod slow;
+mod disconnects;
+mod slow_subscriber;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use kalam_link::{Auth, BackoffOptions, Client, HeartbeatOptions, Live, LiveStatu
 use serde_json::Value;
 
 use super::proxy::Proxy;
-use super::raw::GUARD;
+use super::raw_client::GUARD;
 
 /// A client that comes back soon, and does not take a slow link for a dead one.
 fn client(proxy: &Proxy, token: &str) -> Client {

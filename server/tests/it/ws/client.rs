@@ -14,7 +14,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
 use super::msgpack;
-use super::raw::{GUARD, assert_known};
+use super::raw_client::{GUARD, assert_known};
 use crate::harness::TestNode;
 
 /// How a message came.

@@ -13,7 +13,7 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 
 use super::msgpack;
-use super::raw::{BINARY, Frame, RawSocket, Received, TEXT, assert_known};
+use super::raw_client::{BINARY, Frame, RawSocket, Received, TEXT, assert_known};
 use crate::harness::TestNode;
 
 /// Cases that run at the same time.

@@ -1,8 +1,8 @@
 //! Live queries on tables with policies (I16): rooms come and go, and nothing of other rooms is ever sent.
 
 mod model;
-mod schedules;
-mod twins;
+mod non_interference;
+mod random_workloads;
 
 use serde_json::{Value, json};
 

@@ -1,19 +1,19 @@
 //! The WebSocket part of the wire contract, line by line.
 
-mod access;
 mod bytes;
 mod changes;
 mod cold;
 mod encoding;
-mod endings;
 mod filters;
-mod load;
+mod initial_snapshot;
 mod login;
 mod overload;
 mod query;
-mod renewal;
 mod resume;
-mod sql;
+mod subscription_sql;
+mod termination;
+mod token_renewal;
+mod upgrade;
 mod windows;
 
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use kalam_link::{Auth, Client as Link};
 use serde_json::json;
 
 use super::with;
-use crate::auth::issuer::{Issuer, Key, trusting};
+use crate::auth::mock_oidc_provider::{Issuer, Key, trusting};
 use crate::auth::{
     ENDED, INVALID, api_key, assert_void, claims, field, log_out, refresh, socket, tokens, who,
 };

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use serde_json::json;
 
 use super::{UNSIGNED, with};
-use crate::auth::issuer::{DISCOVERY, Issuer, KEYS, Key, Reply, trusting};
+use crate::auth::mock_oidc_provider::{DISCOVERY, Issuer, KEYS, Key, Reply, trusting};
 use crate::auth::{me, until, who};
 use crate::ws::client::{Client, Ending};
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::with;
-use crate::auth::issuer::{AUDIENCE, Issuer, KEYS, Key, trusting};
+use crate::auth::mock_oidc_provider::{AUDIENCE, Issuer, KEYS, Key, trusting};
 use crate::auth::{INVALID, rows, until, who};
 use crate::harness::{Answer, ServerProcess};
 

@@ -1,7 +1,7 @@
 //! Section 7: how sockets close.
 
 use super::{Case, End, Form, PING_JSON, PROTOCOL_ERROR, hex, run};
-use crate::ws::raw::{CLOSE, CONTINUATION, Frame, PING, TEXT};
+use crate::ws::raw_client::{CLOSE, CONTINUATION, Frame, PING, TEXT};
 
 const ECHOED: [u16; 13] = [
     1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 3000, 3999, 4000, 4999,

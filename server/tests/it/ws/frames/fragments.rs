@@ -1,7 +1,7 @@
 //! Section 5: messages in several frames, with others between them; section 10: messages that a client's library cuts.
 
 use super::{Case, Form, PING_JSON, PROTOCOL_ERROR, run};
-use crate::ws::raw::{CONTINUATION, Frame, PING, PONG, TEXT, fragments};
+use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, TEXT, fragments};
 
 /// A `ping` message in two frames.
 fn halves() -> [Frame; 2] {

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Case, End, Form, PING_JSON, PROTOCOL_ERROR, run};
 use crate::harness::TestNode;
-use crate::ws::raw::{BINARY, CLOSE, Frame, PING, PONG, RawSocket, Received, TEXT};
+use crate::ws::raw_client::{BINARY, CLOSE, Frame, PING, PONG, RawSocket, Received, TEXT};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_1_framing() {

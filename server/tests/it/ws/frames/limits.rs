@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{Case, End, Form, PING_JSON, run};
 use crate::harness::TestNode;
-use crate::ws::raw::{CONTINUATION, Frame, PING, RawSocket, Received, TEXT, fragments};
+use crate::ws::raw_client::{CONTINUATION, Frame, PING, RawSocket, Received, TEXT, fragments};
 
 const MESSAGE_BYTES_MAX: usize = 1_048_576;
 

@@ -1,7 +1,7 @@
 //! Section 6: text that is UTF-8, and every way in which it is not.
 
 use super::{Case, NO_UTF8, PING_JSON, PROTOCOL_ERROR, run};
-use crate::ws::raw::{CONTINUATION, Frame, TEXT, fragments};
+use crate::ws::raw_client::{CONTINUATION, Frame, TEXT, fragments};
 
 const GREEK: &[u8] = "κόσμε".as_bytes();
 const MANY: &str = "Hello-µ@ßöäüàá-UTF-8!!";

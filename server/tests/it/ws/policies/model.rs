@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::generator::Numbers;
+use crate::text_generator::Numbers;
 
 pub const USERS: [&str; 3] = ["alice", "bob", "carol"];
 pub const ROOMS: u64 = 4;

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{board, ids, post, root, selected};
 use crate::ws::client::Client;
-use crate::ws::view::View;
+use crate::ws::live_rows::View;
 
 const ALL: &str = "SELECT * FROM app.board";
 const FLUSH: &str = "STORAGE FLUSH TABLE app.board";

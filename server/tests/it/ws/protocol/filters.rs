@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::{board, ids, post, prepared, root, selected};
-use crate::generator::Numbers;
+use crate::text_generator::Numbers;
 use crate::ws::client::{Client, all_features};
-use crate::ws::view::View;
+use crate::ws::live_rows::View;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{BOARD, board, keys, prepared_with};
 use crate::harness::{ROOT_PASSWORD, TestNode, USER_PASSWORD};
 use crate::ws::client::{Carrier, Client, Ending, all_features, is_type};
-use crate::ws::raw::{Frame, PING, RawSocket, Received, TEXT};
+use crate::ws::raw_client::{Frame, PING, RawSocket, Received, TEXT};
 
 const NO_PROTOCOL: Value = Value::Null;
 

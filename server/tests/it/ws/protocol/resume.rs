@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{board, ids, post, root, selected, seq};
 use crate::harness::TestNode;
 use crate::ws::client::{Client, Load};
-use crate::ws::view::View;
+use crate::ws::live_rows::View;
 
 const ALL: &str = "SELECT * FROM app.board";
 

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{board, ids, post, root, selected};
-use crate::generator::Numbers;
+use crate::text_generator::Numbers;
 use crate::ws::client::Client;
-use crate::ws::view::View;
+use crate::ws::live_rows::View;
 
 const TOP: &str = "SELECT * FROM app.board ORDER BY n DESC LIMIT 3";
 

@@ -4,11 +4,11 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 
 use super::msgpack;
-use super::raw::{
+use super::raw_client::{
     BINARY, CLOSE, CONTINUATION, Frame, PING, PONG, RawSocket, Received, TEXT, assert_known,
 };
-use crate::generator::{Numbers, message};
 use crate::harness::ServerProcess;
+use crate::text_generator::{Numbers, message};
 
 /// Sequences of the short form; `KALAMDB_LONG_TESTS=1` sends ten times as many.
 const SEQUENCES: u64 = 10_000;

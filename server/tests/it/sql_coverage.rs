@@ -458,7 +458,7 @@ fn rust_tests() -> Vec<PathBuf> {
                 folders.push(path);
             } else if is_test
                 && path.extension().is_some_and(|extension| extension == "rs")
-                && !path.ends_with("contract.rs")
+                && !path.ends_with("sql_coverage.rs")
             {
                 found.push(path);
             }

@@ -16,8 +16,8 @@ use futures::FutureExt as _;
 use kalam_link_core::ErrorCode;
 
 use super::body::BodyLimits;
+use super::drain_body::Unread;
 use super::error::Failure;
-use super::unread::Unread;
 use crate::metrics::Metrics;
 use crate::shutdown::Lifecycle;
 

@@ -8,8 +8,8 @@ use kalam_link::{Live, LiveStatus, Row};
 use serde_json::json;
 
 use super::{client, ends_as, until};
-use crate::generator::Numbers;
 use crate::harness::{ServerProcess, Session};
+use crate::text_generator::Numbers;
 use crate::ws::proxy::{Proxy, Valve};
 
 const WRITERS: u64 = 16;

@@ -1,5 +1,5 @@
 //! An OIDC provider on this machine: a discovery document, a key set that a test changes, and tokens. The private keys
-//! in `issuer/` are those of these tests alone.
+//! in `mock_oidc_provider/` are those of these tests alone.
 
 use std::sync::{Arc, Mutex};
 
@@ -30,15 +30,19 @@ impl Key {
     pub fn of(algorithm: Algorithm) -> Self {
         let private = match algorithm {
             Algorithm::EdDSA => return Self::numbered(0),
-            Algorithm::ES256 => EncodingKey::from_ec_der(include_bytes!("issuer/p-256.der")),
-            Algorithm::ES384 => EncodingKey::from_ec_der(include_bytes!("issuer/p-384.der")),
-            _ => EncodingKey::from_rsa_der(include_bytes!("issuer/rsa-2048.der")),
+            Algorithm::ES256 => {
+                EncodingKey::from_ec_der(include_bytes!("mock_oidc_provider/p-256.der"))
+            }
+            Algorithm::ES384 => {
+                EncodingKey::from_ec_der(include_bytes!("mock_oidc_provider/p-384.der"))
+            }
+            _ => EncodingKey::from_rsa_der(include_bytes!("mock_oidc_provider/rsa-2048.der")),
         };
         Self::new(format!("{algorithm:?}"), algorithm, private)
     }
 
     pub fn weak() -> Self {
-        let private = EncodingKey::from_rsa_der(include_bytes!("issuer/rsa-1024.der"));
+        let private = EncodingKey::from_rsa_der(include_bytes!("mock_oidc_provider/rsa-1024.der"));
         Self::new("weak".to_owned(), Algorithm::RS256, private)
     }
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::raw::{RawSocket, Received};
+use super::raw_client::{RawSocket, Received};
 use crate::harness::ServerProcess;
 
 /// Sockets before memory is looked at: what is made once is there then.

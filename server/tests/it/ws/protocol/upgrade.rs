@@ -1,7 +1,7 @@
 //! The upgrade: which pages of browsers may ask for it, and what is no upgrade.
 
 use crate::harness::TestNode;
-use crate::ws::raw::{RawSocket, Refused};
+use crate::ws::raw_client::{RawSocket, Refused};
 
 async fn upgrade(node: &TestNode, origin: &str) -> Result<RawSocket, Refused> {
     RawSocket::open(&node.url(), "/v1/ws", &[("Origin", origin)]).await

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinSet};
 
-use super::answer::Answered;
+use super::query_result::Answered;
 use crate::auth::Proof;
 use crate::http::Failure;
 

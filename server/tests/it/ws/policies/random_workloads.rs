@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::cases;
 use super::model::{Command, IDS, Key, Message, Model, Policy, ROOMS, USERS};
-use crate::generator::Numbers;
 use crate::harness::TestNode;
+use crate::text_generator::Numbers;
 use crate::ws::client::Client;
 
 const STEPS: usize = 80;

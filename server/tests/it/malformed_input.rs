@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::generator::{Numbers, message};
 use crate::harness::ServerProcess;
+use crate::text_generator::{Numbers, message};
 
 /// Inputs of the short form; `KALAMDB_LONG_TESTS=1` sends ten times as many.
 const INPUTS: u64 = 10_000;

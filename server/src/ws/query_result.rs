@@ -16,9 +16,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::http::Failure;
-use crate::http::edge::is_sound_id;
+use crate::http::middleware::is_sound_id;
 use crate::metrics::RunningSql;
-use crate::statements::{Answer, Statements, rows_bytes, take_unsent};
+use crate::statement_runner::{Answer, Statements, rows_bytes, take_unsent};
 
 /// A `query_result`, and what counts it until it is sent.
 pub(super) struct Answered {

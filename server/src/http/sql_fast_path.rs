@@ -14,11 +14,11 @@ use axum::response::Response;
 use hyper::body::Incoming;
 use tower::ServiceExt as _;
 
-use super::client::client;
-use super::edge::Edge;
+use super::client_ip::client;
+use super::drain_body;
+use super::middleware::Edge;
 use super::serve::{Handover, Peer};
 use super::sql::{self, SqlState};
-use super::unread;
 use crate::config::Proxies;
 
 /// Answers what connections ask.
@@ -57,7 +57,7 @@ impl Front {
             self.edge.guard(sql::PATH, &passage.id, answering).await
         };
         if !body.is_end_stream() {
-            unread::discard(&mut body, self.edge.bodies).await;
+            drain_body::discard(&mut body, self.edge.bodies).await;
         }
         self.edge.leave(passage, sql::PATH, response)
     }

@@ -10,12 +10,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::auth::{AuthState, rfc3339, user_info};
-use super::edge::RequestId;
 use super::error::{Failure, json};
+use super::middleware::RequestId;
 use super::openapi;
 use super::serve::Peer;
 use crate::auth::Asked;
-use crate::auth::extract::authorization;
+use crate::auth::credentials::authorization;
 
 /// Whose token is wanted.
 #[derive(Deserialize, ToSchema)]

@@ -8,7 +8,7 @@ use kalam_link_core::statements;
 use kalam_model::Caller;
 use kalam_query::{EncodedColumns, EncodedRows, Executor, Outcome, RequestMeta, Unsent};
 
-use crate::auth::rate::RateLimit;
+use crate::auth::rate_limit::RateLimit;
 use crate::http::Failure;
 use crate::metrics::{Metrics, RunningSql};
 

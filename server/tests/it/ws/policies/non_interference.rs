@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::cases;
-use crate::generator::Numbers;
 use crate::harness::{Answer, TestNode};
+use crate::text_generator::Numbers;
 use crate::ws::client::Client;
 
 /// Alice's rooms are the even ones.

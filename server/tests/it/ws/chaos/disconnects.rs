@@ -7,8 +7,8 @@ use kalam_link::Live;
 use serde_json::{Value, json};
 
 use super::{client, ends_as, until};
-use crate::generator::Numbers;
 use crate::harness::TestNode;
+use crate::text_generator::Numbers;
 use crate::ws::prepared;
 use crate::ws::proxy::Proxy;
 
