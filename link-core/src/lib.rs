@@ -18,7 +18,7 @@ pub mod live_rows;
 pub mod message;
 mod random;
 pub mod session;
-mod sorted;
+mod sorted_map;
 pub mod statements;
 mod subscription;
 #[cfg(any(test, feature = "testing"))]

@@ -3,14 +3,14 @@
 //! A load that makes earlier rows void is collected aside and takes their place when it is complete, so that a reader
 //! never sees half of it. The server keeps the window of a LIMIT: rows enter and leave it by its changes alone.
 
-mod log;
-mod order;
-mod set;
+mod change_log;
+mod row_set;
+mod sort_key;
 
 use std::sync::Arc;
 
-use log::Log;
-use set::{Plan, RowSet};
+use change_log::Log;
+use row_set::{Plan, RowSet};
 
 use crate::message::{Row, SubscriptionAck};
 use crate::session::{Load, SubscriptionEvent};

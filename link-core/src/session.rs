@@ -18,13 +18,13 @@
 mod backoff;
 mod heartbeat;
 mod input;
-mod link;
-mod live;
 mod messages;
 mod options;
 mod output;
 mod queries;
-mod wire_names;
+mod state_machine;
+mod subscriptions;
+mod wire_ids;
 
 use std::collections::VecDeque;
 
@@ -40,13 +40,13 @@ pub use output::{
 use crate::BytesEncoding;
 use crate::ids::{SeqId, SubscriptionId};
 use crate::live_rows::LiveRows;
-use crate::sorted::SortedMap;
+use crate::sorted_map::SortedMap;
 use crate::subscription::Subscription;
 use crate::time::Millis;
 use backoff::Backoff;
-use link::{Link, LinkMemory};
 use queries::Queries;
-use wire_names::WireNames;
+use state_machine::{Link, LinkMemory};
+use wire_ids::WireNames;
 
 /// Subscriptions of one session, ended ones with rows included.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000;

@@ -13,7 +13,7 @@ use kalam_link_core::time::Millis;
 use wasm_bindgen::prelude::*;
 
 use crate::events;
-use crate::mirror::Mirror;
+use crate::row_positions::Mirror;
 
 #[wasm_bindgen]
 extern "C" {

@@ -12,7 +12,7 @@ use kalam_link_core::session::{
 };
 use kalam_link_core::value::Field;
 
-use crate::mirror::Mirror;
+use crate::row_positions::Mirror;
 
 pub fn of(event: &SessionEvent) -> String {
     let mut object = Object::new();

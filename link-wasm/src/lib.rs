@@ -7,14 +7,14 @@
 //! Decides nothing about the protocol. Leaves to the host what has no part in it: sockets, timers, fetch, credentials.
 //! Programs in Rust get those too, with the feature and the module `browser`.
 
+mod auth;
 #[cfg(all(feature = "browser", target_arch = "wasm32"))]
 pub mod browser;
 mod driver;
 mod events;
-mod mirror;
+mod row_positions;
 mod statements;
-mod tokens;
 
+pub use auth::{refresh_at_ms, websocket_url};
 pub use driver::{Host, Link};
 pub use statements::{enclosable, renumbered, with_namespace};
-pub use tokens::{refresh_at_ms, websocket_url};

@@ -10,12 +10,12 @@ use kalam_link_core::session::{
 use rustls::ClientConfig;
 use tokio::runtime::Handle;
 
-use crate::address::Address;
 use crate::auth::{Auth, Tokens};
 use crate::client::Client;
 use crate::driver::Parts;
 use crate::error::Error;
 use crate::http::{Http, Timeouts, millis};
+use crate::server_url::Address;
 use crate::tls::{self, Trust};
 
 // Above what a server gives a statement by default.

@@ -19,7 +19,7 @@ use crate::driver::{Command, Driver, Parts, Signal, Signals};
 use crate::error::Error;
 use crate::http::{Http, accept, millis};
 use crate::live::{Board, BoardWriter, Live};
-use crate::stream::{QueryStream, StreamFormat};
+use crate::query_stream::{QueryStream, StreamFormat};
 use crate::subscription::{Mailbox, MailboxWriter, Subscription};
 
 // Callers wait while the driver has this many to take.

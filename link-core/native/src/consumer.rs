@@ -1,14 +1,14 @@
 //! Consuming a topic as a worker of a group: the loop that `docs/reference/topics.md` describes, over the client's socket.
 
 mod event;
-mod group;
+mod statements;
 mod worker;
 
 use std::fmt::Display;
 use std::num::NonZeroU16;
 
 pub use event::Event;
-use group::Group;
+use statements::Group;
 
 use crate::client::Client;
 use crate::error::Error;

@@ -3,9 +3,9 @@
 //! Decides nothing about the protocol. On its own it only holds back commands while much waits to be sent, and
 //! reconnects for live queries whose credentials were rejected.
 
+mod auth_recovery;
+mod backpressure;
 mod dial;
-mod feed;
-mod recovery;
 mod signals;
 mod socket;
 
@@ -36,9 +36,9 @@ use crate::client::Link;
 use crate::error::Error;
 use crate::live::BoardWriter;
 use crate::subscription::MailboxWriter;
+use auth_recovery::Recovery;
+use backpressure::Feed;
 use dial::Dialled;
-use feed::Feed;
-use recovery::Recovery;
 pub(crate) use signals::{Signal, Signals};
 use socket::{Received, Socket};
 

@@ -16,7 +16,7 @@ use rustls::ClientConfig;
 
 use crate::auth::{Token, Tokens};
 use crate::error::Error;
-use crate::stream::{QueryStream, StreamFormat};
+use crate::query_stream::{QueryStream, StreamFormat};
 
 const UNAUTHORIZED: u16 = 401;
 

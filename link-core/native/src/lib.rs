@@ -26,7 +26,6 @@
 //!
 //! `docs/sdk/sdk.md` is the guide.
 
-mod address;
 mod auth;
 mod builder;
 mod client;
@@ -35,7 +34,8 @@ mod driver;
 mod error;
 mod http;
 mod live;
-mod stream;
+mod query_stream;
+mod server_url;
 mod subscription;
 mod tls;
 
@@ -45,7 +45,7 @@ pub use client::{Client, Link, Transport};
 pub use consumer::{Consumer, Event, Start};
 pub use error::{AddressProblem, Error};
 pub use live::{Live, LiveSnapshot};
-pub use stream::{QueryStream, StreamFormat};
+pub use query_stream::{QueryStream, StreamFormat};
 pub use subscription::Subscription;
 
 pub use kalam_link_core as core;

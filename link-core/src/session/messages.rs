@@ -1,7 +1,7 @@
 //! Frames from the server and what they lead to.
 
-use super::link::{Link, Socket};
-use super::wire_names::RESERVED;
+use super::state_machine::{Link, Socket};
+use super::wire_ids::RESERVED;
 use super::{DisconnectReason, Output, Session, SessionEvent, SubscriptionError};
 use crate::codec::{DecodeError, Frame, decode_server, encode_client};
 use crate::ids::SubscriptionId;

@@ -8,12 +8,12 @@ use wasm_bindgen_test::wasm_bindgen_test as test;
 
 mod authentication;
 mod connection;
-mod model;
+mod kept_rows;
+mod model_server;
 mod queries;
-mod random;
+mod randomized;
 mod resume;
-mod rows;
-mod table;
+mod transition_table;
 
 /// A session without a driver: the test plays the server, frame by frame.
 struct Bench {
@@ -223,9 +223,9 @@ fn every_invariant_of_the_page_has_a_test_of_its_number() {
         include_str!("tests/authentication.rs"),
         include_str!("tests/connection.rs"),
         include_str!("tests/queries.rs"),
-        include_str!("tests/random.rs"),
+        include_str!("tests/randomized.rs"),
         include_str!("tests/resume.rs"),
-        include_str!("tests/rows.rs"),
+        include_str!("tests/kept_rows.rs"),
     ]
     .concat();
     let stated: Vec<&str> = page

@@ -7,8 +7,8 @@ use serde_json::Value as Json;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::error::Error;
-use crate::input::Input;
 use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
+use crate::token_reader::Input;
 
 /// In statements about accounts, saved queries and messages, puts a string in the place of each parameter.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {

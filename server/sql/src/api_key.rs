@@ -4,8 +4,8 @@ use kalam_model::{ApiKey, Timestamp};
 
 use crate::coerce::time::parse_date_time;
 use crate::error::Error;
-use crate::input::Input;
 use crate::statement::IfExists;
+use crate::token_reader::Input;
 
 const NAME_BYTES_MAX: usize = 128;
 

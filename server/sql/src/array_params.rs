@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use crate::error::Error;
 use crate::parse::CODE_BYTES_MAX;
-use crate::tokens::PARAMETERS_MAX;
+use crate::tokenize::PARAMETERS_MAX;
 
 /// A request whose arrays are spread.
 #[derive(Debug)]

@@ -10,13 +10,13 @@ use sqlparser::tokenizer::Token;
 
 use crate::dialect::call;
 use crate::error::Error;
-use crate::input::Input;
 use crate::options;
 use crate::parse::{check_query_rereadable, check_rereadable};
-use crate::query::{check_constant, check_query, check_stored};
+use crate::query_allowlist::{check_constant, check_query, check_stored};
 use crate::statement::{
     AlterTable, CreateTable, CreateView, IfExists, NewColumn, NewOptions, Statement, TableRef,
 };
+use crate::token_reader::Input;
 use crate::types::column_type;
 
 /// Columns of one table.

@@ -9,12 +9,12 @@ use sqlparser::ast::{
 use sqlparser::ast::{TableFactor, TableObject, TableWithJoins};
 
 use crate::error::Error;
-use crate::input::{Input, fold};
-use crate::query::{check_column, check_expr, check_query, check_returning};
+use crate::query_allowlist::{check_column, check_expr, check_query, check_returning};
 use crate::statement::{
     Assignment, Cell, ConflictAction, Delete, Insert, InsertSource, OnConflict, Statement,
     TableRef, Update,
 };
+use crate::token_reader::{Input, fold};
 
 /// Stands at INSERT.
 pub(crate) fn insert(input: &mut Input<'_>) -> Result<Statement, Error> {

@@ -14,11 +14,11 @@ use crate::params;
 pub(crate) mod arithmetic;
 pub(crate) mod cast;
 pub(crate) mod compare;
-pub(crate) mod effort;
 pub(crate) mod like;
+pub(crate) mod scan_budget;
 
 use compare::compare;
-use effort::Effort;
+use scan_budget::Effort;
 
 static NULL: Value = Value::Null;
 

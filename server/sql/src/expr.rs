@@ -11,17 +11,17 @@ use crate::coerce::coerce;
 use crate::decimals;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::effort::Effort;
+use crate::eval::scan_budget::Effort;
 use crate::params::bind_indexed;
-use crate::rounded::RoundedParams;
+use crate::rounded_params::RoundedParams;
 
+pub(crate) mod bind;
 pub(crate) mod compile;
 pub(crate) mod concat;
 mod distance;
 mod interval;
 pub(crate) mod literal;
-pub(crate) mod settle;
-pub(crate) mod sides;
+pub(crate) mod operand_types;
 pub(crate) mod types;
 
 pub(crate) use types::Ty;

@@ -3,8 +3,8 @@
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::input::Input;
 use crate::statement::{IfExists, TableRef};
+use crate::token_reader::Input;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum IndexStatement {

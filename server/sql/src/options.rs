@@ -11,8 +11,8 @@ use kalam_model::{AccessLevel, TableKind};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::input::Input;
 use crate::statement::NewOptions;
+use crate::token_reader::Input;
 
 /// The longest life of a stream row and the longest memory of deletes: ten years.
 pub(crate) const HOURS_MAX: u32 = 10 * 366 * 24;

@@ -11,10 +11,10 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::dialect::KalamDialect;
 use crate::error::Error;
-use crate::input::Input;
-use crate::query::check_query;
+use crate::query_allowlist::check_query;
 use crate::statement::Statement;
-use crate::tokens::Tokens;
+use crate::token_reader::Input;
+use crate::tokenize::Tokens;
 use crate::{admin, ddl, dml, subscribe};
 
 /// Statements in one request.
@@ -152,7 +152,7 @@ pub fn parse_expr(text: &str) -> Result<Expr, Error> {
     let mut input = Input::new(&dialect, Tokens::read(&dialect, text)?.list);
     let mut expr = input.expr()?;
     input.expect_end()?;
-    crate::query::check_expr(&mut expr)?;
+    crate::query_allowlist::check_expr(&mut expr)?;
     Ok(expr)
 }
 

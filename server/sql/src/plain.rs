@@ -8,9 +8,9 @@
 //! Whatever is not understood completely, and whatever fails, is left to the planner: it words every error.
 
 mod aggregate;
-mod bound;
+mod bound_query;
 mod compile;
-mod shape;
+mod query_shape;
 
 use std::sync::Arc;
 
@@ -18,11 +18,11 @@ use kalam_link_core::{DataType, Field};
 use kalam_model::OrderColumn;
 use sqlparser::ast;
 
-pub use bound::{BoundQuery, Needed, RowOrder};
-pub use shape::{JoinKind, Shape, is_plain_wildcard};
+pub use bound_query::{BoundQuery, Needed, RowOrder};
+pub use query_shape::{JoinKind, Shape, is_plain_wildcard};
 
 use crate::expr::{Comparison, Node, Typed};
-use crate::limit::Limit;
+use crate::limit_clause::Limit;
 use aggregate::Aggregate;
 
 /// Longer texts make no useful name for a column.

@@ -10,7 +10,7 @@ use crate::coerce::{canonical, canonical_single, time};
 use crate::error::Error;
 use crate::eval::cast::is_foreign_time;
 use crate::expr::compile::qualifies;
-use crate::expr::sides::takes_cells;
+use crate::expr::operand_types::takes_cells;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
 use crate::params;
 

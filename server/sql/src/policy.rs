@@ -9,9 +9,9 @@ use sqlparser::tokenizer::{Span, Token};
 pub use condition::{Conditions, condition_of};
 
 use crate::error::Error;
-use crate::input::{Input, fold};
-use crate::query::check_expr;
+use crate::query_allowlist::check_expr;
 use crate::statement::{IfExists, TableRef};
+use crate::token_reader::{Input, fold};
 
 /// Of a name in double quotes, which may be a sentence.
 const NAME_BYTES_MAX: usize = 128;

@@ -8,15 +8,15 @@ use kalam_model::{Allowed, Restriction, TableDef};
 use serde_json::Value as Json;
 use sqlparser::ast;
 
+use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
 use crate::eval::compare::compare;
-use crate::eval::effort::Effort;
-use crate::expr::settle::Settle;
+use crate::eval::scan_budget::Effort;
+use crate::expr::bind::Settle;
 use crate::expr::{ColumnScope, Comparison, Node, RowValues, Typed, compile};
 use crate::functions::Function;
 use crate::point_filter::{KeyPart, equal_key};
-use crate::restrictions::restrictions;
 
 /// A row filter with the values of its parameters and of CURRENT_USER() in it.
 #[derive(Clone, Debug)]

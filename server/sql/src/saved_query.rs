@@ -1,8 +1,8 @@
 //! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY.
 
 use crate::error::Error;
-use crate::input::Input;
 use crate::statement::IfExists;
+use crate::token_reader::Input;
 
 const NAME_CHARS_MAX: usize = 200;
 

@@ -8,8 +8,8 @@ use sqlparser::tokenizer::Token;
 
 use crate::admin::namespace_name;
 use crate::error::Error;
-use crate::input::Input;
 use crate::statement::{IfExists, TableRef};
+use crate::token_reader::Input;
 
 /// A key of a service account has some 2,400.
 const CLAUSE_BYTES_MAX: usize = 16 << 10;

@@ -14,15 +14,15 @@ use sqlparser::keywords::ALL_KEYWORDS;
 use crate::dialect::KalamDialect;
 use crate::error::Error;
 use crate::expr::compile::shorten;
-use crate::input::{Input, fold};
-use crate::limit::Limit;
+use crate::limit_clause::Limit;
 use crate::options::subscribe_options;
 use crate::params::highest_parameter;
 use crate::parse::{CODE_BYTES_MAX, canonical, moved, refuse_inline_user};
-use crate::query::{check_column, check_expr, check_query};
+use crate::query_allowlist::{check_column, check_expr, check_query};
 use crate::statement::TableRef;
-use crate::tokens::Tokens;
-use crate::{dml, query};
+use crate::token_reader::{Input, fold};
+use crate::tokenize::Tokens;
+use crate::{dml, query_allowlist};
 
 pub(crate) mod bind;
 
@@ -277,7 +277,7 @@ fn selected(item: SelectItem) -> Result<SelectedName, Error> {
         SelectItem::QualifiedWildcard(
             SelectItemQualifiedWildcardKind::ObjectName(name),
             options,
-        ) => (query::folded_parts(&name)?, options),
+        ) => (query_allowlist::folded_parts(&name)?, options),
         other => return Err(refused(format!("`{other}`"))),
     };
     refuse(options.opt_exclude.is_some(), "* EXCLUDE")?;

@@ -8,7 +8,7 @@ use kalam_model::{
 use serde_json::Value as Json;
 
 use crate::error::Error;
-use crate::eval::effort::Effort;
+use crate::eval::scan_budget::Effort;
 use crate::expr::{ColumnScope, EvalContext, Expr, IdSource, RowValues, compile};
 
 pub(crate) fn column(name: &str, data_type: DataType) -> ColumnDef {

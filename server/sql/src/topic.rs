@@ -10,11 +10,11 @@ use kalam_model::{TableDef, Timestamp};
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::input::Input;
 use crate::options::{self, HOURS_MAX};
 use crate::parse::{canonical, check_rereadable, parse_expr};
 use crate::predicate::Predicate;
 use crate::statement::{IfExists, TableRef};
+use crate::token_reader::Input;
 
 pub const LIMIT_DEFAULT: usize = 100;
 /// Messages of one answer, and offsets of one statement.
@@ -212,7 +212,7 @@ fn operation(input: &mut Input<'_>) -> Result<Operation, Error> {
 
 fn condition(input: &mut Input<'_>) -> Result<String, Error> {
     let mut expr = input.expr()?;
-    crate::query::check_expr(&mut expr)?;
+    crate::query_allowlist::check_expr(&mut expr)?;
     check_rereadable(&expr)?;
     let text = canonical(&expr);
     if text.len() > CONDITION_BYTES_MAX {

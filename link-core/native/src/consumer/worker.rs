@@ -11,7 +11,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use kalam_link_core::UserId;
 
 use super::Event;
-use super::group::{Asked, Group, Place};
+use super::statements::{Asked, Group, Place};
 use crate::client::Link;
 use crate::error::Error;
 

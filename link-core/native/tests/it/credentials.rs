@@ -9,7 +9,7 @@ use kalam_link::{
 };
 use tokio::join;
 
-use crate::server::{Server, row};
+use crate::mock_server::{Server, row};
 use crate::{AT_ONCE, builder};
 
 fn signing_in(server: &Server) -> Client {
@@ -141,10 +141,10 @@ async fn a_login_that_is_locked_for_a_while_is_tried_again() {
     answer.unwrap();
 }
 
-async fn answer_over_socket(peer: &mut crate::server::Peer) {
+async fn answer_over_socket(peer: &mut crate::mock_server::Peer) {
     let query = peer.receive().await;
     assert_eq!(query["type"], "query");
-    let mut answer = crate::server::success(&json!([]));
+    let mut answer = crate::mock_server::success(&json!([]));
     answer["type"] = json!("query_result");
     answer["id"] = query["id"].clone();
     peer.send(&answer).await;

@@ -8,7 +8,7 @@ use kalam_link::{
     SubscribeOptions, SubscriptionEvent, Transport, json,
 };
 
-use crate::server::{Arrival, Exchange, Peer, Server, ack, batch, insert, row, success};
+use crate::mock_server::{Arrival, Exchange, Peer, Server, ack, batch, insert, row, success};
 
 /// A server that is content with everything. A subscription gets a row, a change, and is killed.
 async fn start() -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kalam_link::{Auth, Client, Error, ErrorCode, SqlRequest, Transport, json};
 use tokio::join;
 
-use crate::server::{ClosedPort, Server};
+use crate::mock_server::{ClosedPort, Server};
 use crate::{builder, client};
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use futures::StreamExt as _;
 use kalam_link::{Live, LiveSnapshot, LiveStatus, json};
 
 use crate::client;
-use crate::server::{Server, ack, batch, delete, insert, row, text};
+use crate::mock_server::{Server, ack, batch, delete, insert, row, text};
 
 const SQL: &str = "SELECT * FROM t ORDER BY value";
 

@@ -6,7 +6,7 @@ mod credentials;
 mod guide;
 mod http;
 mod live;
-mod server;
+mod mock_server;
 mod slow_reader;
 mod socket;
 mod streams;
@@ -20,7 +20,7 @@ use kalam_link::{
 };
 
 use futures::StreamExt as _;
-use server::Server;
+use mock_server::Server;
 
 /// Tries again without a pause, so that no test waits.
 const AT_ONCE: BackoffOptions = BackoffOptions {
@@ -93,7 +93,7 @@ impl Copy {
         self.0
             .rows()
             .map(|(_, row)| {
-                let cell = |name| server::text(&row.get(name).unwrap());
+                let cell = |name| mock_server::text(&row.get(name).unwrap());
                 (cell("id"), cell("value"))
             })
             .collect()

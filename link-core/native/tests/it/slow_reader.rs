@@ -2,7 +2,7 @@
 
 use kalam_link::{Client, SubscribeOptions, Subscription, json};
 
-use crate::server::{Peer, Server, ack, batch, insert, row, window_ack};
+use crate::mock_server::{Peer, Server, ack, batch, insert, row, window_ack};
 use crate::{Copy, builder, told_times, values};
 
 async fn subscribed(server: &Server) -> (Client, Subscription) {

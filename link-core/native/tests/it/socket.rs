@@ -14,7 +14,7 @@ use kalam_link::{
 };
 use tokio::join;
 
-use crate::server::{ClosedPort, Peer, Server, ack, batch, failure, row, success};
+use crate::mock_server::{ClosedPort, Peer, Server, ack, batch, failure, row, success};
 use crate::{AT_ONCE, builder, client, told, told_times};
 
 fn result(id: &Json, mut response: Json) -> Json {

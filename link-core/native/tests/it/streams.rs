@@ -5,7 +5,7 @@ use kalam_link::{Error, SqlRequest, StreamFormat, json};
 use tokio::join;
 
 use crate::client;
-use crate::server::{Exchange, Server};
+use crate::mock_server::{Exchange, Server};
 
 async fn rows_of(format: StreamFormat, answer: impl FnOnce(Exchange)) -> Result<String, Error> {
     let mut server = Server::start().await;

@@ -2,7 +2,7 @@
 
 use kalam_link::{SeqId, SubscribeOptions, json};
 
-use crate::server::{Server, ack, batch, delete, insert, row, window_ack};
+use crate::mock_server::{Server, ack, batch, delete, insert, row, window_ack};
 use crate::{Copy, client, told, told_times, values};
 
 const SQL: &str = "SELECT * FROM t";

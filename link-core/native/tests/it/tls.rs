@@ -15,7 +15,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use crate::server::success;
+use crate::mock_server::success;
 
 type Encrypted = StreamOwned<ServerConnection, TcpStream>;
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::effort::Effort;
+use super::scan_budget::Effort;
 use crate::error::Error;
 use crate::expr::Letters;
 

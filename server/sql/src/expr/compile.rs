@@ -5,13 +5,15 @@ use kalam_model::TableDef;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 
 use super::literal::{self, Sign};
-use super::sides::{Purpose, parameter_beside, to_comparable, unify_branches, unify_compared};
+use super::operand_types::{
+    Purpose, parameter_beside, to_comparable, unify_branches, unify_compared,
+};
 use super::types::{arithmetic_type, is_numeric, union_type};
 use super::{Arithmetic, ColumnScope, Comparison, Expr, Letters, Node, OnFailure, Ty, Typed, Uses};
 use crate::decimals;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::effort::Effort;
+use crate::eval::scan_budget::Effort;
 use crate::functions::{self, Function};
 use crate::vector::VectorMetric;
 

@@ -15,8 +15,8 @@ use crate::ddl::COLUMNS_MAX;
 use crate::expr::compile::{SEQ, constant, qualifies};
 use crate::expr::types::is_decimal;
 use crate::expr::{ColumnScope, Node, Ty, Typed, compile};
-use crate::input::fold;
-use crate::limit::Limit;
+use crate::limit_clause::Limit;
+use crate::token_reader::fold;
 
 /// Each term may hold a copy of an expression, and is compared for each pair of rows.
 const ORDER_TERMS_MAX: usize = 16;
@@ -153,7 +153,7 @@ impl<'a> Compiler<'a> {
                 SelectItemQualifiedWildcardKind::ObjectName(name),
                 options,
             ) if is_plain_wildcard(options) => {
-                self.wildcard(&crate::query::folded_parts(name).ok()?)
+                self.wildcard(&crate::query_allowlist::folded_parts(name).ok()?)
             }
             SelectItem::UnnamedExpr(expr) => {
                 let name = column_name(expr).unwrap_or_else(|| expr.to_string());

@@ -13,11 +13,11 @@ use crate::error::Error;
 use crate::expr::compile::SEQ;
 use crate::expr::{ColumnScope, Node, compile};
 use crate::functions::Function;
-use crate::input::fold;
 use crate::parse::{canonical, parse_expr};
 use crate::plain::Shape;
 use crate::predicate::Predicate;
 use crate::statement::TableRef;
+use crate::token_reader::fold;
 
 /// Of one condition. Each is a search when the user's rights are not in memory.
 const MEMBERSHIPS_MAX: usize = 16;

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use super::{ColumnName, SelectedName, Subscription, in_subscription};
 use crate::error::Error;
 use crate::expr::compile::{SEQ, qualifies};
-use crate::limit::Limit;
+use crate::limit_clause::Limit;
 use crate::predicate::Predicate;
 
 /// A query that can be evaluated on single rows of a table.

@@ -3,7 +3,7 @@
 mod ddl;
 mod fuzz;
 mod limits;
-mod refusals;
+mod rejections;
 mod statements;
 
 use kalam_sql::Error;

@@ -9,7 +9,7 @@ use sqlparser::ast::{
 
 use super::{check_order_list, refuse, single_part};
 use crate::error::Error;
-use crate::input::fold;
+use crate::token_reader::fold;
 
 /// A column of earlier versions that marked deleted rows.
 const DELETED_COLUMN: &str = "_deleted";

@@ -8,14 +8,14 @@ use kalam_model::{Allowed, OrderColumn, Restriction, Row, TableDef};
 use serde_json::Value as Json;
 
 use super::{Aggregate, JoinKind, PlainQuery, Written};
+use crate::column_restrictions::restrictions;
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::effort::Effort;
-use crate::expr::settle::Settle;
+use crate::eval::scan_budget::Effort;
+use crate::expr::bind::Settle;
 use crate::expr::{EvalContext, Node, RowValues, Typed};
-use crate::limit::Limit;
+use crate::limit_clause::Limit;
 use crate::point_filter::{KeyPart, equal_key};
-use crate::restrictions::restrictions;
 
 /// One execution of a [`PlainQuery`].
 pub struct BoundQuery<'a> {

@@ -15,7 +15,7 @@ use sqlparser::ast::{
 };
 
 use crate::error::Error;
-use crate::input::fold;
+use crate::token_reader::fold;
 pub(crate) use expr::check_column;
 
 /// Tables, views and table functions that one statement may read, each counted as often as WITH repeats it: a chain of

@@ -1,6 +1,6 @@
 //! Subscriptions and queries of a session: kept across connections, attached to each.
 
-use super::link::Link;
+use super::state_machine::Link;
 use super::{
     NAME_BYTES_MAX, Output, QueryError, SUBSCRIPTIONS_MAX, Session, SessionEvent, SocketQuery,
     Subscribe, SubscriptionError, SubscriptionEvent,

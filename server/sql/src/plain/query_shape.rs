@@ -5,8 +5,8 @@ use sqlparser::ast::{
     self, GroupByExpr, JoinConstraint, JoinOperator, SelectFlavor, SetExpr, TableFactor,
 };
 
-use crate::input::fold;
 use crate::statement::TableRef;
+use crate::token_reader::fold;
 
 /// A query that has nothing but tables, a projection, a filter, an order and a limit.
 pub struct Shape<'a> {

@@ -9,12 +9,12 @@ use sqlparser::ast;
 
 use super::compile::{cast_to, constant, depends_on_constants_alone, fold, not_simple};
 use super::concat::concatenation;
-use super::sides::{to_comparable, unify_branches, unify_compared};
+use super::operand_types::{to_comparable, unify_branches, unify_compared};
 use super::types::{arithmetic_type, is_numeric, union_type};
 use super::{Node, RowValues, Ty, Typed};
 use crate::error::Error;
 use crate::eval::Context;
-use crate::eval::effort::Effort;
+use crate::eval::scan_budget::Effort;
 use crate::functions::{Function, date_of};
 use crate::params;
 

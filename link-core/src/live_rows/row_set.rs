@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::log::Log;
-use super::order::{Term, row_seq};
+use super::change_log::Log;
+use super::sort_key::{Term, row_seq};
 use super::{Position, RowChange};
 use crate::ids::SeqId;
 use crate::message::{Change, ChangeType, KeyField, Row, SubscriptionAck};
-use crate::sorted::SortedMap;
+use crate::sorted_map::SortedMap;
 use crate::value::{Field, FieldFlag};
 
 /// How the rows of a load are told apart, ordered and ended.

@@ -5,7 +5,7 @@
 //! as it is once for each connection, and with a number after that.
 
 use crate::ids::SubscriptionId;
-use crate::sorted::SortedMap;
+use crate::sorted_map::SortedMap;
 
 // Every name beyond these gets a number, used before or not.
 const USED_MAX: usize = 4_096;

@@ -11,7 +11,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::dialect::{KalamDialect, NESTING_MAX};
 use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
-use crate::tokens::lower_first;
+use crate::tokenize::lower_first;
 
 pub(crate) struct Input<'a> {
     pub parser: Parser<'a>,

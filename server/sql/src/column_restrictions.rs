@@ -7,7 +7,7 @@ use kalam_model::{Allowed, Restriction, TableDef};
 
 use crate::eval::Context;
 use crate::eval::compare::compare;
-use crate::eval::effort::Effort;
+use crate::eval::scan_budget::Effort;
 use crate::expr::{Comparison, Letters, Node, RowValues, Typed};
 use crate::point_filter::{KeyPart, equal_key};
 
