@@ -3,7 +3,7 @@
 use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
 
-use crate::stamp::Timestamp;
+use crate::timestamp::Timestamp;
 use crate::user::UserRecord;
 
 /// What is kept of a key. The key itself is not.

@@ -4,8 +4,8 @@ use kalam_link_core::SeqId;
 use serde::{Deserialize, Serialize};
 
 use crate::row::RowKey;
-use crate::stamp::Timestamp;
 use crate::table::{ColumnDef, ColumnId, TableDef, TableNumber};
+use crate::timestamp::Timestamp;
 
 /// Number of an index inside the keys of its entries. It comes from the counter of tables, so no table has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

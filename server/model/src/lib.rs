@@ -7,8 +7,8 @@ pub mod command;
 pub mod group;
 pub mod index;
 pub mod name;
-pub mod permit;
 pub mod policy;
+pub mod policy_filter;
 pub mod record;
 pub mod restriction;
 pub mod row;
@@ -16,9 +16,9 @@ pub mod saved_query;
 pub mod scope;
 pub mod segment;
 pub mod seq_range;
-pub mod stamp;
 pub mod storage;
 pub mod table;
+pub mod timestamp;
 pub mod topic;
 pub mod user;
 mod view;
@@ -34,8 +34,8 @@ pub use group::{GroupId, SLOTS, Slot, slot_of};
 pub use index::{IndexColumn, IndexDef, IndexEntry, IndexNumber, IndexState, IndexValues};
 pub use kalam_link_core::{DataType, Decimal, ErrorCode, Role, SeqId, ServerError, UserId, Value};
 pub use name::{NameError, Namespace, TableId, check_identifier};
-pub use permit::{Narrowed, Permit, Rule, ValueSet};
 pub use policy::{Condition, MemberQuery, Membership, Policy, PolicyCommand, Purpose, RowFilter};
+pub use policy_filter::{Narrowed, Permit, Rule, ValueSet};
 pub use record::RecordError;
 pub use restriction::{Allowed, OrderColumn, Restriction};
 pub use row::{Row, RowKey};
@@ -43,12 +43,12 @@ pub use saved_query::{QueryList, SavedQuery};
 pub use scope::Scope;
 pub use segment::{Begun, ColumnSummary, FileWork, Place, Segment, SliceFolder};
 pub use seq_range::SeqRange;
-pub use stamp::{Snowflakes, Timestamp};
 pub use storage::{BucketConfig, StorageDef, StorageKind, Templates};
 pub use table::{
     AccessLevel, ColumnDef, ColumnId, FlushPolicy, NamespaceDef, TableDef, TableKind, TableNumber,
     TableOptions, WriteLevel,
 };
+pub use timestamp::{Snowflakes, Timestamp};
 pub use user::{
     AuditRecord, Authentication, Impersonation, ProviderLink, RefreshFamily, UserRecord,
 };

@@ -6,8 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::name::TableId;
-use crate::stamp::Timestamp;
 use crate::table::{ColumnId, TableDef, TableNumber};
+use crate::timestamp::Timestamp;
 
 /// One policy of a table. Those for the same purpose are joined by OR.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::scope::Scope;
 use crate::seq_range::SeqRange;
-use crate::stamp::Timestamp;
 use crate::table::{ColumnId, TableNumber};
+use crate::timestamp::Timestamp;
 
 /// A folder of a storage. It is kept as it was made, so a changed template concerns new files only.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

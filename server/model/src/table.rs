@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::{Namespace, TableId};
 use crate::policy::{Policy, PolicyCommand};
-use crate::stamp::Timestamp;
 use crate::storage::StorageKind;
+use crate::timestamp::Timestamp;
 
 /// Number of a table inside all keys; never reused, also after DROP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
 
 use crate::name::TableId;
-use crate::stamp::Timestamp;
 use crate::table::TableNumber;
+use crate::timestamp::Timestamp;
 
 /// Number of a topic inside all keys; never reused, also after DROP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

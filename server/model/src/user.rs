@@ -3,7 +3,7 @@
 use kalam_link_core::{Role, UserId};
 use serde::{Deserialize, Serialize};
 
-use crate::stamp::Timestamp;
+use crate::timestamp::Timestamp;
 
 /// An account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

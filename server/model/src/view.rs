@@ -6,8 +6,8 @@ use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
 
 use crate::name::TableId;
-use crate::stamp::Timestamp;
 use crate::table::{ColumnDef, TableDef, TableNumber};
+use crate::timestamp::Timestamp;
 
 /// A stored SELECT.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

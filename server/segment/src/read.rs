@@ -17,10 +17,10 @@ use parquet::arrow::push_decoder::ParquetPushDecoderBuilder;
 
 use crate::cache::Cache;
 use crate::error::Error;
-use crate::files::Files;
 use crate::footer::{self, BLOCK_BYTES, ColumnBounds, Footer, Run};
 use crate::names;
 use crate::storage::Storage;
+use crate::storage_registry::Files;
 
 /// A file up to this size comes with one request.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;

@@ -2,7 +2,7 @@
 
 mod bucket;
 pub(crate) mod client;
-mod folder;
+mod filesystem;
 mod probe;
 
 use std::io;
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use object_store::UpdateVersion;
 
 pub(crate) use bucket::Bucket;
-pub(crate) use folder::Folder;
+pub(crate) use filesystem::Folder;
 pub use probe::{Probe, Warning};
 
 use crate::error::Error;

@@ -8,9 +8,9 @@
 //!
 //! This file reads and writes records only, so `apply` may use it. Its children work on files.
 
+mod build_segment;
+pub mod directories;
 pub(crate) mod file;
-pub mod folders;
-mod make;
 pub mod owner;
 pub mod recover;
 
@@ -23,7 +23,7 @@ use kalam_model::{
 };
 use kalam_segment::Storage;
 
-pub use make::{Made, Maker};
+pub use build_segment::{Made, Maker};
 
 use crate::batch::Batch;
 use crate::db::{Family, Reader};

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::key::Slice;
 use crate::meta::{self, AtRisk};
 use crate::snapshot::Snapshot;
-use crate::synced::SyncedMark;
+use crate::sync_marker::SyncedMark;
 use crate::wal::{self, Damage};
 
 /// Column families are made once, at the start: no lock is needed to find one.

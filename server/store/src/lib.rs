@@ -8,7 +8,6 @@
 pub mod arrow_types;
 pub mod arrow_values;
 mod batch;
-pub mod census;
 pub mod cold;
 mod db;
 mod error;
@@ -16,13 +15,14 @@ pub mod hot;
 pub mod index;
 pub mod key;
 mod layout;
+pub mod list_slices;
 pub mod meta;
 pub mod requests;
 pub mod row_codec;
 mod slice;
 mod snapshot;
 pub mod stream;
-mod synced;
+mod sync_marker;
 pub mod topic;
 mod wal;
 

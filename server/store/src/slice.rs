@@ -5,18 +5,18 @@
 //!
 //! Without a permit, a future that meets only hot rows is ready when it is first polled. None needs a runtime.
 
+mod access_path;
 mod cold;
 mod decode;
-mod finder;
-mod first_rows;
-mod gathered;
 mod hot;
+mod index_selection;
 mod lookup;
-mod path;
-mod permitted;
+mod policy_check;
+mod rebatch;
+mod row_search;
 mod scan;
-mod search;
-mod wanted;
+mod scan_request;
+mod top_n;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -25,13 +25,13 @@ use kalam_model::{
     Permit, Row, RowKey, Segment, SeqId, SeqRange, TableKind, TableOptions, Timestamp,
 };
 
-pub use finder::{Finder, LISTED_ROWS_MAX, Listed, Route, Via};
-pub use first_rows::FirstRows;
+pub use index_selection::{Finder, LISTED_ROWS_MAX, Listed, Route, Via};
 pub use lookup::Lookup;
-pub(crate) use permitted::Permitted;
+pub(crate) use policy_check::Permitted;
+pub use row_search::RowSearch;
 pub use scan::{Batches, Rows};
-pub use search::RowSearch;
-pub use wanted::{Bounds, Columns, Filter, FilterError, Wanted};
+pub use scan_request::{Bounds, Columns, Filter, FilterError, Wanted};
+pub use top_n::FirstRows;
 
 use crate::error::Error;
 use crate::hot::{Direction, KeyRange, KeyScan, Tombstone};

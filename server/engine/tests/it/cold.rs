@@ -16,7 +16,7 @@ use kalam_model::{
     Scope, SeqId, SeqRange, SliceFolder, TableKind, Timestamp,
 };
 use kalam_segment::{FileOptions, names, wait};
-use kalam_store::cold::{self, folders, recover};
+use kalam_store::cold::{self, directories, recover};
 use kalam_store::meta::FILE_WORK;
 use kalam_store::{Slice, SliceReader, Store, StoreOptions};
 use serde_json::json;
@@ -173,7 +173,7 @@ fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
         };
         let first = written(&bench.commit([change((0..6).map(|id| insert(id, "a")).collect())])[0])
             .first_seq;
-        let folder = folders::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
+        let folder = directories::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
         let begin = |from, to| Command::BeginSegment {
             folder: folder.clone(),
             seqs: SeqRange::new(SeqId(first.0 + from), SeqId(first.0 + to)),
@@ -227,7 +227,7 @@ fn flush_one_row(bench: &mut Bench, folder: &SliceFolder) {
 fn i11_a_slice_keeps_its_folder_with_a_trailing_dot() {
     let (mut bench, table) = Bench::with_table(TableKind::User);
     let scope = Scope::User(user("ann."));
-    let choose = |bench: &Bench| folders::choose(&bench.store.snapshot(), &table.def, &scope);
+    let choose = |bench: &Bench| directories::choose(&bench.store.snapshot(), &table.def, &scope);
     let mut folder = choose(&bench).unwrap();
     assert_eq!(folder.place.folder, "user/ann%2E/default.t");
     "user/ann./default.t".clone_into(&mut folder.place.folder);
@@ -240,7 +240,7 @@ fn i11_a_slice_keeps_its_folder_with_a_trailing_dot() {
 #[test]
 fn file_work_that_is_requested_again_gets_a_new_key() {
     let (mut bench, table) = Bench::with_table(TableKind::User);
-    let folder = folders::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
+    let folder = directories::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
     flush_one_row(&mut bench, &folder);
     let in_progress = FILE_WORK.all(&bench.store.snapshot()).unwrap();
 

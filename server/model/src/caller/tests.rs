@@ -1,7 +1,7 @@
 use super::*;
 use crate::name::{Namespace, TableId};
-use crate::stamp::Timestamp;
 use crate::table::{ColumnId, TableNumber, TableOptions};
+use crate::timestamp::Timestamp;
 
 fn caller(name: &str, role: Role) -> Caller {
     Caller::new(UserId::new(name).unwrap(), role)

@@ -7,8 +7,8 @@ use kalam_engine::Table;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Scope, Segment, TableDef};
 use kalam_segment::names;
-use kalam_store::census::{Census, Having};
 use kalam_store::cold::{self, Summary};
+use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Error, Slice, Snapshot};
 use serde_json::json;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{SeqRange, TableDef, TableKind};
-use kalam_store::census::{Census, Having};
 use kalam_store::cold::{self, Summary};
+use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Slice, Snapshot};
 
 use super::pages::Open;

@@ -1,8 +1,8 @@
 //! A storage in S3, Azure or GCS. Each request has a time limit, and after an outage the bucket is paused for a while,
 //! so that statements fail at once instead of each waiting for itself.
 
-mod conditional;
-mod outage;
+mod circuit_breaker;
+mod conditional_put;
 
 use std::io;
 use std::ops::Range;
@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use self::conditional::EtagForm;
-use self::outage::{Pause, is_outage, with_causes};
+use self::circuit_breaker::{Pause, is_outage, with_causes};
+use self::conditional_put::EtagForm;
 use super::Versioned;
 
 /// A request gets as much more time as its bytes take at this rate.

@@ -17,12 +17,12 @@ use kalam_segment::manifest::Manifest;
 use kalam_segment::{FileOptions, names, wait};
 
 use crate::batch::{Batch, Sync};
-use crate::census::{Census, Having};
 use crate::db::{Store, StoreOptions, folder_error};
 use crate::error::Error;
 use crate::hot::{self, Direction};
 use crate::key::Slice;
 use crate::layout::Layouts;
+use crate::list_slices::{Census, Having};
 use crate::meta::{self, AtRisk, Replaced, Whole};
 use crate::slice::SliceReader;
 

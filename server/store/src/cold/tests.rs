@@ -66,7 +66,7 @@ impl Sample {
 
     fn flush(&self, first: u64, last: u64) -> Segment {
         let (snapshot, seqs) = (self.store.snapshot(), range(first, last));
-        let folder = folders::choose(&snapshot, self.layouts.current(), &user("ann")).unwrap();
+        let folder = directories::choose(&snapshot, self.layouts.current(), &user("ann")).unwrap();
         let mut maker = Maker::new(
             &snapshot,
             &self.layouts,

@@ -132,7 +132,7 @@ proptest! {
             let length = log.metadata().unwrap().len();
             log.set_len(length * u64::from(cut) / u64::from(u16::MAX)).unwrap();
             // The machine may have died at any point of the log, also before its first fsync was noted.
-            fs::remove_file(copy.join(crate::synced::FILE_NAME)).unwrap();
+            fs::remove_file(copy.join(crate::sync_marker::FILE_NAME)).unwrap();
             let survived = contents(&Store::open(&copy, &options).unwrap());
             let number = states.iter().rposition(|state| *state == survived);
             let number = number.expect("the state after some commit");

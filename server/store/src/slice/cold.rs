@@ -14,7 +14,7 @@ use kalam_model::{Row, Segment, SeqId, SeqRange};
 use kalam_segment::{Picked, Run, give_way};
 
 use super::SliceReader;
-use super::wanted::{Bounds, Columns, Filter, Wanted};
+use super::scan_request::{Bounds, Columns, Filter, Wanted};
 use crate::cold;
 use crate::cold::file::{self, SegmentFile, seqs_of};
 use crate::error::Error;

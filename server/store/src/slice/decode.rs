@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kalam_model::SeqId;
 
-use super::wanted::{Columns, Filter, Wanted};
+use super::scan_request::{Columns, Filter, Wanted};
 use crate::error::Error;
 use crate::layout::Layouts;
 use crate::row_codec::ColumnBuilders;

@@ -7,9 +7,9 @@ use kalam_segment::give_way;
 
 use super::cold::{ColdRows, Seqs};
 use super::decode::Decoder;
-use super::gathered::Gathered;
 use super::hot::HotRows;
-use super::wanted::{Columns, Wanted};
+use super::rebatch::Gathered;
+use super::scan_request::{Columns, Wanted};
 use super::{Listed, SliceReader};
 use crate::cold;
 use crate::error::Error;

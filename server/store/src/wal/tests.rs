@@ -20,7 +20,7 @@ fn damage(dir: &Path) -> io::Result<Option<Damage>> {
 
 /// The machine died before the note of the last fsync reached the disk, or before that fsync ended.
 fn lose_synced_mark(folder: &TempDir) {
-    fs::remove_file(folder.path().join(crate::synced::FILE_NAME)).unwrap();
+    fs::remove_file(folder.path().join(crate::sync_marker::FILE_NAME)).unwrap();
 }
 
 fn log(folder: &TempDir) -> PathBuf {

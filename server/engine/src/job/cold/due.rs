@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use kalam_model::{FlushPolicy, Scope, SeqId, SeqRange, TableNumber, Timestamp};
-use kalam_store::census::{Census, Having};
 use kalam_store::cold::{self, HotRows};
+use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Error, Slice, Snapshot};
 
 use super::plan::SEGMENT_ROWS_MAX;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use kalam_model::{Command, FileWork, Place, SeqId, SliceFolder, TableNumber, Timestamp, UserId};
 use kalam_segment::wait_all;
-use kalam_store::census::{Census, Having};
-use kalam_store::cold::{self, folders};
+use kalam_store::cold::{self, directories};
+use kalam_store::list_slices::{Census, Having};
 use kalam_store::meta::{FILE_WORK, FOLDERS, REPLACED, Replaced, Whole, WorkOf};
 use kalam_store::{Slice, Sync};
 
@@ -214,17 +214,16 @@ pub(super) fn put_in_order<'a>(
         for folder in some {
             if FOLDERS.get(snapshot, &folder.place)?.as_ref() == Some(folder) {
                 let storage = tools.writable(&folder.place.storage);
-                let work =
-                    async move {
-                        Ok(folders::put_in_order(
-                            store,
-                            snapshot,
-                            &*storage?,
-                            folder,
-                            Timestamp::now(),
-                        )
-                        .await?)
-                    };
+                let work = async move {
+                    Ok(directories::put_in_order(
+                        store,
+                        snapshot,
+                        &*storage?,
+                        folder,
+                        Timestamp::now(),
+                    )
+                    .await?)
+                };
                 working.push(async move { work.await.err().map(|error: Error| (folder, error)) });
             }
         }

@@ -1,7 +1,7 @@
 //! Which seqs of a slice go into its next segment. A job asks again after each one, until nothing is left.
 
 use kalam_model::{Segment, SeqId, SeqRange, SliceFolder, Timestamp};
-use kalam_store::cold::{self, HotRows, folders};
+use kalam_store::cold::{self, HotRows, directories};
 use kalam_store::{Error, Layouts, Slice, Snapshot};
 
 /// What one segment is made of at most. Its file is made in memory and stored with one request.
@@ -152,7 +152,8 @@ impl Subject<'_> {
             Goal::Move { .. } => false,
             Goal::Export { until } | Goal::Compact { until } => {
                 segment.name <= until
-                    && (dead()? > 0 || !folders::is_current(self.layouts, self.folder, segment)?)
+                    && (dead()? > 0
+                        || !directories::is_current(self.layouts, self.folder, segment)?)
             }
             Goal::Clean { until, now } => {
                 let kept_ms =

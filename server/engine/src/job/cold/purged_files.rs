@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kalam_model::{Place, Scope, TableKind, Timestamp, UserId};
 use kalam_segment::{names, wait};
 use kalam_store::Sync;
-use kalam_store::cold::folders;
+use kalam_store::cold::directories;
 use kalam_store::meta::{REPLACED, Replaced};
 
 use super::file_work::replaced_files;
@@ -44,7 +44,7 @@ pub(super) fn current_places(tools: &Tools, user: &UserId) -> Result<BTreeSet<Pl
         .tables()
         .filter(|table| table.def.kind == TableKind::User);
     tables
-        .map(|table| Ok(folders::choose(&snapshot, &table.def, &scope)?.place))
+        .map(|table| Ok(directories::choose(&snapshot, &table.def, &scope)?.place))
         .collect()
 }
 

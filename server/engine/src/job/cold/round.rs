@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use kalam_model::{Applied, Begun, Command, Segment, SeqId, SeqRange, SliceFolder, Timestamp};
 use kalam_segment::{Storage, wait, wait_all};
-use kalam_store::cold::{self, Made, Maker, folders};
+use kalam_store::cold::{self, Made, Maker, directories};
 use kalam_store::{Slice, Snapshot, meta};
 
 use super::file_work;
@@ -102,7 +102,7 @@ fn next(tools: &mut Tools, job: &Job, task: &mut Task) -> Result<Next, Error> {
     let is_damaged = |segment: &Segment| job.read(|info| info.damaged.contains_key(&segment.name));
     match &mut task.aim {
         Aim::Reach(goal) => {
-            let folder = folders::choose(&snapshot, &table.def, &task.scope)?;
+            let folder = directories::choose(&snapshot, &table.def, &task.scope)?;
             let subject = Subject {
                 snapshot: &snapshot,
                 layouts: &table.layouts,
@@ -113,7 +113,7 @@ fn next(tools: &mut Tools, job: &Job, task: &mut Task) -> Result<Next, Error> {
                 return Ok(Next::Nothing);
             };
             let storage = tools.writable(&folder.place.storage)?;
-            let folder = wait(folders::avoid_others(&snapshot, &storage, folder))?;
+            let folder = wait(directories::avoid_others(&snapshot, &storage, folder))?;
             Ok(Next::Make(Planned {
                 plan,
                 folder,

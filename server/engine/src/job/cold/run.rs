@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use kalam_model::{ErrorCode, Scope, SeqId, TableNumber, Timestamp};
 use kalam_segment::names;
 use kalam_store::Snapshot;
-use kalam_store::census::{Census, Having};
+use kalam_store::list_slices::{Census, Having};
 
 use super::plan::Goal;
 use crate::error::Error;

@@ -7,8 +7,8 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use kalam_model::{GroupId, Segment, SeqId, TableNumber, Timestamp};
-use kalam_store::census::{Census, Having};
-use kalam_store::cold::folders;
+use kalam_store::cold::directories;
+use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Reader as _, meta};
 use serde_json::json;
 
@@ -337,7 +337,7 @@ impl Worker {
         let Some(table) = catalog.table_by_number(slice.0) else {
             return Ok(());
         };
-        let folder = folders::choose(&snapshot, &table.def, &slice.1)?;
+        let folder = directories::choose(&snapshot, &table.def, &slice.1)?;
         // Each failed try leaves work on the folder, which would lead here again.
         let is_damaged = |segment: &Segment| self.damaged.contains(&segment.name);
         if (Subject {

@@ -8,8 +8,8 @@ use kalam_model::{
     Timestamp,
 };
 use kalam_segment::{lease, wait};
-use kalam_store::census::{Census, Having};
 use kalam_store::index::{VALUES_BYTES_MAX, values_of};
+use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Direction, Slice, SliceReader, Snapshot, cold};
 
 use super::{COMMAND_ENTRIES, Worker, begin, end};

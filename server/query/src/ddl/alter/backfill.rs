@@ -9,7 +9,7 @@ use kalam_engine::Table;
 use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
 use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
 use kalam_store::RowSearch;
-use kalam_store::census::{Census, Having};
+use kalam_store::list_slices::{Census, Having};
 
 use super::{Outcome, apply};
 use crate::cache::Prepared;

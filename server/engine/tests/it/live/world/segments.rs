@@ -2,7 +2,7 @@
 
 use kalam_link_core::time::Millis;
 use kalam_model::{Command, Mutation, SeqId, SeqRange, TableWrite, Timestamp};
-use kalam_store::cold::{self, Summary, folders};
+use kalam_store::cold::{self, Summary, directories};
 use kalam_store::{Slice, meta};
 
 use super::{Name, Tiers, World};
@@ -58,7 +58,7 @@ impl World {
                 scope: scope.clone(),
             },
             _ => Command::BeginSegment {
-                folder: folders::choose(&self.store.snapshot(), &table.def, &scope).unwrap(),
+                folder: directories::choose(&self.store.snapshot(), &table.def, &scope).unwrap(),
                 seqs: self.some_range(name, &slice),
             },
         };

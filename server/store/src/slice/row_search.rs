@@ -8,13 +8,13 @@ use kalam_model::{Segment, SeqId, SeqRange, TableKind, Timestamp};
 use kalam_segment::wait;
 
 use super::{SliceReader, Wanted};
-use crate::census::{Census, Having};
 use crate::cold::{self, file};
 use crate::db::Family;
 use crate::error::Error;
 use crate::hot::{self, Direction};
 use crate::key::Slice;
 use crate::layout::Layouts;
+use crate::list_slices::{Census, Having};
 use crate::snapshot::Snapshot;
 use crate::{row_codec, stream};
 

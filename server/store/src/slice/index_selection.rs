@@ -12,8 +12,8 @@ use std::sync::Arc;
 use kalam_model::{GroupId, IndexDef, IndexState, Narrowed, OrderColumn, Restriction, SeqId};
 
 use super::SliceReader;
-use super::first_rows::FirstRows;
-use super::path::Path;
+use super::access_path::Path;
+use super::top_n::FirstRows;
 use crate::error::Error;
 use crate::hot::{Direction, KeyRange, KeyScan};
 use crate::meta::INDEX_COPIES;

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use arrow::array::{Array, ArrayRef};
 use arrow::compute::interleave;
 
-use super::wanted::Columns;
+use super::scan_request::Columns;
 
 /// Pieces whose rows were not given out yet.
 #[derive(Default)]

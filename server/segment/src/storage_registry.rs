@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use crate::cache::Cache;
 use crate::error::Error;
 use crate::storage::{Backend, Bucket, Folder, Storage, client};
-use crate::{credentials, definition, names};
+use crate::{credentials, names, validate_storage};
 
 /// What requests get when the server stops: enough for the last manifests, and to give a lease back.
 const CLOSING_TIME: Duration = Duration::from_millis(1_500);
@@ -141,11 +141,11 @@ impl Files {
     ) -> Result<(), Error> {
         names::check_templates(&def.templates)?;
         match def.kind {
-            StorageKind::Filesystem => definition::check_folder(def, self.local_folder())?,
-            _ => definition::check_bucket(def)?,
+            StorageKind::Filesystem => validate_storage::check_folder(def, self.local_folder())?,
+            _ => validate_storage::check_bucket(def)?,
         }
         for other in existing.iter().filter(|other| other.id != def.id) {
-            definition::check_apart(def, other)?;
+            validate_storage::check_apart(def, other)?;
         }
         if let Some(json) = new_credentials {
             def.sealed_credentials = Some(credentials::seal(&self.options.secret, def, json)?);

@@ -7,8 +7,8 @@ use std::cmp::Ordering;
 
 use kalam_model::{Row, SeqId, Value};
 
-use super::finder::Via;
-use super::path::Sorted;
+use super::access_path::Sorted;
+use super::index_selection::Via;
 use crate::error::Error;
 use crate::hot::KeyScan;
 
