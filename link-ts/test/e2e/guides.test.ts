@@ -3,7 +3,9 @@ import { expect, onTestFinished, test } from "vitest";
 import { blocksOf, runProgram } from "../support/documents.js";
 import { TestServer } from "../support/server.js";
 
-test.each(["rooms", "agents"])("the guide to %s", async (name) => {
+const guides = ["row-level-security", "agents"];
+
+test.each(guides)("the guide to %s", async (name) => {
   const path = `docs/guides/${name}.md`;
   const server = await TestServer.start();
   onTestFinished(() => server.dispose());
