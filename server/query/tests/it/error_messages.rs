@@ -5,13 +5,13 @@
 use kalam_link_core::{ErrorCode, ServerError};
 use regex::Regex;
 
-use crate::exec_support::root;
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::root;
 
-const ROWS: &str = include_str!("../cases/rows.sql");
-const MISTAKES: &str = include_str!("../cases/mistakes.sql");
+const ROWS: &str = include_str!("../cases/setup.sql");
+const MISTAKES: &str = include_str!("../cases/invalid-statements.sql");
 const CASES: [&str; 5] = [
-    include_str!("../cases/definitions-and-writes.sql"),
+    include_str!("../cases/ddl-and-writes.sql"),
     include_str!("../cases/functions.sql"),
     include_str!("../cases/numbers-and-times.sql"),
     include_str!("../cases/queries.sql"),

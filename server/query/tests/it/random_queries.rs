@@ -8,8 +8,8 @@ use kalam_link_core::ServerError;
 use kalam_link_core::http::SqlRequest;
 use serde_json::Value as Json;
 
-use crate::exec_support::{alice, root, send};
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::{alice, root, send};
 use generator::{Generator, Query};
 
 /// Of each of the two tests.

@@ -3,8 +3,8 @@
 use kalam_link_core::{ErrorCode, Role};
 use kalam_model::Caller;
 
-use crate::exec_support::{alice, code, root, verdict};
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
+use crate::support::requests::{alice, code, root, verdict};
 
 const ROLES: [Role; 4] = [Role::User, Role::Service, Role::Dba, Role::System];
 

@@ -5,7 +5,7 @@ use kalam_link_core::{ErrorCode, Role, ServerError};
 use kalam_model::Caller;
 use kalam_query::RequestMeta;
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 pub fn root() -> Caller {
     caller("root", Role::System)

@@ -2,8 +2,8 @@
 
 use kalam_link_core::ErrorCode;
 
-use crate::exec_support::{alice, code, root};
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::{alice, code, root};
 
 async fn world() -> Db {
     let db = Db::open();

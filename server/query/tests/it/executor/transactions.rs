@@ -6,8 +6,8 @@ use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{ErrorCode, Role};
 use serde_json::Value as Json;
 
-use crate::exec_support::{alice, code, root, send};
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
+use crate::support::requests::{alice, code, root, send};
 
 async fn two_tables() -> Db {
     let db = Db::open();

@@ -2,7 +2,7 @@
 
 use kalam_link_core::{ErrorCode, Role};
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 /// `u` has two rows for the first two of `t`, one for the third and none for the last. `e` is empty.
 async fn tables() -> Db {

@@ -9,9 +9,9 @@ use kalam_model::{AuditRecord, Timestamp};
 use kalam_query::{Limits, RequestMeta, RowStream};
 use serde_json::Value as Json;
 
-use crate::exec_live::Viewer;
-use crate::exec_support::{code, root, verdict};
-use crate::plan_support::Db;
+use crate::executor::live_queries::Viewer;
+use crate::support::database::Db;
+use crate::support::requests::{code, root, verdict};
 
 async fn limited(limits: Limits) -> Db {
     let db = Db::with_limits(limits);

@@ -3,7 +3,7 @@
 use kalam_link_core::{ErrorCode, Role};
 use serde_json::json;
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 async fn chat() -> Db {
     let db = Db::planning();

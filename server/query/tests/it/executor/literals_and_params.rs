@@ -6,8 +6,8 @@ use kalam_link_core::{ErrorCode, ServerError};
 use kalam_query::{RequestMeta, rounded_params};
 use serde_json::{Value as Json, json};
 
-use crate::exec_support::{code, root};
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::{code, root};
 
 const UUID: &str = "0190163d-8694-739b-aea5-966c26f8ad90";
 

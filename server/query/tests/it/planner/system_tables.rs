@@ -2,7 +2,7 @@
 
 use kalam_link_core::{ErrorCode, Role};
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 const TABLES: [&str; 11] = [
     "users",

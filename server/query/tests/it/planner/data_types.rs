@@ -3,7 +3,7 @@
 use kalam_link_core::{ErrorCode, Role};
 use serde_json::json;
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 const UUID: &str = "0190163d-8694-739b-aea5-966c26f8ad90";
 

@@ -6,8 +6,8 @@ use kalam_link_core::ErrorCode;
 use kalam_link_core::http::SqlRequest;
 use serde_json::json;
 
-use crate::exec_support::{alice, root, send, send_once};
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::{alice, root, send, send_once};
 
 async fn table() -> Db {
     let db = Db::open();

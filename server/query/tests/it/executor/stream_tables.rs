@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use kalam_link_core::{ErrorCode, Role, SeqId};
 use kalam_model::{Namespace, TableId, Timestamp};
 
-use crate::exec_support::{alice, code, root};
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
+use crate::support::requests::{alice, code, root};
 
 async fn streams() -> Db {
     let db = Db::open();

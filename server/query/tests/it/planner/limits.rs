@@ -3,7 +3,7 @@
 use kalam_link_core::{ErrorCode, Role};
 use kalam_query::Limits;
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 fn tight() -> Db {
     Db::with_limits(Limits {

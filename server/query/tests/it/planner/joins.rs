@@ -2,7 +2,7 @@
 
 use kalam_link_core::{ErrorCode, Role};
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 /// `staff` is sorted behind `banned`, and has a row without a partner there.
 async fn staff() -> Db {

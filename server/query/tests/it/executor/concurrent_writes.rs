@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use kalam_link_core::{ErrorCode, ServerError};
 use tokio::task::JoinSet;
 
-use crate::exec_support::root;
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::root;
 
 async fn counter() -> Arc<Db> {
     let db = Arc::new(Db::open());

@@ -7,8 +7,8 @@ use futures::future::join_all;
 use kalam_model::{Command, GroupId};
 use kalam_store::{Family, Reader as _, meta};
 
-use crate::exec_support::{alice, root, verdict};
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::{alice, root, verdict};
 
 /// More messages than are read without the planner, in 100 rooms.
 async fn chat() -> Db {

@@ -8,8 +8,8 @@ use kalam_link_core::{ErrorCode, Role};
 use kalam_model::Caller;
 use kalam_query::Limits;
 
-use crate::exec_support::{alice, code, root};
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
+use crate::support::requests::{alice, code, root};
 
 /// Its one probe batch is compared with four million rows.
 const JOIN: &str = "SELECT count(*) FROM range(4000000) a JOIN range(4000001) b \

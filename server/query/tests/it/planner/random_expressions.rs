@@ -8,7 +8,7 @@ use kalam_model::{Caller, Namespace, SeqId, TableDef, TableId, Timestamp};
 use kalam_sql::{ColumnScope, Effort, EvalContext, IdSource, LiveQuery, RowValues};
 use serde_json::{Value as Json, json};
 
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
 
 /// Expressions that are tried; `KALAM_PROPERTY_CASES` asks for more.
 const CASES: u64 = 400;

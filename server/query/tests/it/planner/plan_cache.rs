@@ -4,8 +4,8 @@ use kalam_link_core::ErrorCode;
 use kalam_query::Limits;
 use serde_json::json;
 
-use crate::exec_support::{alice, code, root};
-use crate::plan_support::Db;
+use crate::support::database::Db;
+use crate::support::requests::{alice, code, root};
 
 async fn metric(db: &Db, name: &str) -> u64 {
     let rows = db

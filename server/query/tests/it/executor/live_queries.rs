@@ -10,8 +10,8 @@ use kalam_model::{Caller, Timestamp};
 use kalam_query::{RequestMeta, WsOrigin};
 use serde_json::{Value as Json, json};
 
-use crate::exec_support::{alice, code, root, verdict};
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
+use crate::support::requests::{alice, code, root, verdict};
 
 /// An open connection. It has no socket: what would be sent is dropped.
 pub struct Viewer {

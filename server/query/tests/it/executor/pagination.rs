@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
-use crate::exec_support::{alice, root};
-use crate::plan_support::{Db, caller};
+use crate::support::database::{Db, caller};
+use crate::support::requests::{alice, root};
 
 /// Conversations with 30 messages each, of which some were changed and some deleted.
 async fn chat() -> Db {

@@ -1,0 +1,14 @@
+//! Tests of statement execution: DDL, writes, transactions, permissions and limits.
+
+mod concurrent_writes;
+mod ddl;
+mod idempotency;
+mod indexes;
+mod limits;
+mod literals_and_params;
+pub mod live_queries;
+mod pagination;
+mod permissions;
+mod saved_queries;
+mod stream_tables;
+mod transactions;

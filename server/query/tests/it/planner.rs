@@ -1,0 +1,11 @@
+//! Tests of queries that DataFusion plans and runs.
+
+mod cancellation;
+mod data_types;
+mod joins;
+mod limits;
+mod plan_cache;
+mod random_expressions;
+mod select;
+mod subqueries;
+mod system_tables;
