@@ -1,6 +1,7 @@
-//! No error shows internals: Rust names, debug output, Arrow's types or DataFusion's advice to its developers.
+//! Tests that error messages expose no internals: Rust names, debug output, Arrow types or DataFusion's advice to its
+//! developers.
 //!
-//! `tests/cases` holds statements as PostgreSQL users write them, each under a `## name` line.
+//! `tests/cases` contains statements as PostgreSQL users write them, each under a `## name` line.
 
 use kalam_link_core::{ErrorCode, ServerError};
 use regex::Regex;

@@ -1,6 +1,6 @@
-//! The executor and the planner over a database in memory.
+//! Integration tests of the executor and the planner, using an in-process database.
 
-#![allow(clippy::unwrap_used)] // helpers of tests are tests
+#![allow(clippy::unwrap_used)] // test helpers may unwrap, as tests do
 
 mod error_messages;
 mod executor;

@@ -1,6 +1,7 @@
-//! Random queries give the same columns, rows and errors directly and through the planner, with indexes and without, hot and cold.
+//! Tests that random queries return the same columns, rows and errors as direct reads and through the planner, with and
+//! without indexes, and on hot and cold rows.
 //!
-//! `KALAMDB_LONG_TESTS=1` runs 100,000.
+//! `KALAMDB_LONG_TESTS=1` runs 100,000 queries.
 
 mod generator;
 
@@ -12,15 +13,15 @@ use crate::support::database::Db;
 use crate::support::requests::{alice, root, send};
 use generator::{Generator, Query};
 
-/// Of each of the two tests.
+/// The number of queries in each of the two tests.
 const QUERIES: u64 = 1_500;
 const QUERIES_LONG: u64 = 50_000;
 
-/// Queries of one database, which is written to after every few.
+/// The number of queries per database. A write runs after every `PER_WRITE` queries.
 const PER_WORLD: u64 = 250;
 const PER_WRITE: u64 = 10;
 
-/// Two namespaces with the same rows.
+/// The namespace without indexes. `INDEXED` has the same rows.
 const BARE: &str = "bare";
 const INDEXED: &str = "indexed";
 
@@ -34,6 +35,7 @@ async fn i15_both_engines_agree_over_hot_cold_and_dead_rows() {
     check(1 << 32, Some("STORAGE FLUSH ALL IN indexed")).await;
 }
 
+/// Counts of the cases that the queries have covered.
 #[derive(Debug, Default)]
 struct Counts {
     with_rows: u64,
@@ -45,7 +47,10 @@ struct Counts {
     planned_by_partner: u64,
 }
 
-#[expect(clippy::print_stdout, reason = "says what the queries have covered")]
+#[expect(
+    clippy::print_stdout,
+    reason = "reports which cases the queries covered"
+)]
 async fn check(first_seed: u64, flush: Option<&str>) {
     let queries = std::env::var_os("KALAMDB_LONG_TESTS").map_or(QUERIES, |_| QUERIES_LONG);
     let (mut counts, mut differences) = (Counts::default(), Vec::new());
@@ -58,7 +63,7 @@ async fn check(first_seed: u64, flush: Option<&str>) {
                 world
                     .compare(&query, &mut counts)
                     .await
-                    .map(|difference| format!("world {seed}: {query:?}\n{difference}")),
+                    .map(|difference| format!("seed {seed}: {query:?}\n{difference}")),
             );
             if number % PER_WRITE == 0 {
                 world.explain(&query, &mut counts).await;
@@ -86,9 +91,10 @@ async fn check(first_seed: u64, flush: Option<&str>) {
     );
 }
 
+/// Three executors for the same data, with different limits for direct reads.
 struct World {
     direct: Db,
-    /// Gives up in the middle of many queries.
+    /// An executor whose low row limit makes many direct reads fall back to the planner partway through.
     impatient: Db,
     planner: Db,
 }
@@ -113,7 +119,7 @@ impl World {
             )
             .await;
         }
-        // Rows of another user, which no query may see. Some indexes are older than a row, and some are newer.
+        // Add rows of another user, which no query may see. Some indexes are created before the rows, and some after.
         db.run(
             &root(),
             &format!("USE {INDEXED}; {}", generator.insert("t", 20).sql),
@@ -158,7 +164,7 @@ impl World {
         for (name, db, namespace) in [
             ("direct", &self.direct, BARE),
             ("direct", &self.direct, INDEXED),
-            ("impatient", &self.impatient, INDEXED),
+            ("low limit", &self.impatient, INDEXED),
             ("planner", &self.planner, INDEXED),
         ] {
             let found = ask(db, namespace, query).await;

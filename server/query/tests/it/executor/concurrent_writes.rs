@@ -1,4 +1,4 @@
-//! Writers of the same rows at the same time (I10).
+//! Tests of concurrent writes to the same rows (I10).
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ async fn counter() -> Arc<Db> {
     db
 }
 
-/// Runs all statements at the same time; gives row count or error of each.
+/// Runs all statements concurrently and returns the row count or the error of each.
 async fn race(
     db: &Arc<Db>,
     statements: impl Iterator<Item = String>,
@@ -231,7 +231,7 @@ async fn set_not_null_sees_writes_whose_client_went_away() {
         let db = counter().await;
         let root = root();
         let insert = format!("INSERT INTO t VALUES ({id}, NULL, 0)");
-        // Polled once, which sends the write, and dropped.
+        // Poll the future once, which submits the write, and then drop it.
         let _ = db.ask(&root, &insert, &[]).now_or_never();
         let altered = db
             .ask(&root, "ALTER TABLE t ALTER COLUMN name SET NOT NULL", &[])
@@ -270,7 +270,7 @@ async fn reads_by_key_know_the_schema_of_each_row() {
         readers.spawn(async move {
             while !altering.is_finished() {
                 db.run(&root(), sql).await;
-                // A read by key waits for nothing, and would keep its thread.
+                // A key lookup never awaits, so without a yield this loop would occupy its thread.
                 tokio::task::yield_now().await;
             }
         });

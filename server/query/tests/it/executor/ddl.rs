@@ -1,4 +1,4 @@
-//! ALTER with rows of older versions, DROP, namespaces and views.
+//! Tests of ALTER TABLE with rows of older schema versions, and of DROP, namespaces and views.
 
 use kalam_link_core::ErrorCode;
 
@@ -21,7 +21,7 @@ async fn table() -> Db {
     db
 }
 
-/// The same rows by the planner and by key.
+/// Reads `columns` through the planner and by primary key, checks that the results are equal, and returns them.
 async fn both(db: &Db, columns: &str) -> String {
     let root = root();
     let planned = db
@@ -67,7 +67,7 @@ async fn a_new_column_has_its_default_of_that_moment_in_old_rows() {
         )
         .await;
     assert_eq!(later, r#"[["2"]]"#);
-    // An old row that is written again keeps the value.
+    // An existing row keeps the value when it is updated.
     db.run(&root, "UPDATE t SET x = 'new' WHERE id = 1").await;
     assert_eq!(both(&db, "a").await, "[[7],[7],[8],[null]]");
     let unchanged = db
@@ -208,7 +208,7 @@ async fn not_null_looks_at_the_rows() {
         assert_eq!(error.code, ErrorCode::ConstraintViolation, "{sql}");
         assert!(error.message.contains("cannot be null"), "{error:?}");
     }
-    // Rows from before the column have none of it either.
+    // Rows that are older than the column count as NULL too.
     db.run(&root, "ALTER TABLE t ADD COLUMN c INT").await;
     db.run(&root, "UPDATE t SET c = 1 WHERE id = 1").await;
     let error = code(&db, &root, "ALTER TABLE t ALTER COLUMN c SET NOT NULL").await;
@@ -370,7 +370,7 @@ async fn views_cannot_read_themselves() {
     db.run(&root, "CREATE SHARED TABLE t (id INT PRIMARY KEY)")
         .await;
     assert_eq!(db.rows(&root, "SELECT * FROM b").await, "[]");
-    // A view that was made through a table of the same name cannot become a cycle either.
+    // Dropping and re-creating a view cannot introduce a cycle either.
     db.run(&root, "DROP VIEW a").await;
     let cycle = code(&db, &root, "CREATE VIEW a AS SELECT id FROM b").await;
     assert!(

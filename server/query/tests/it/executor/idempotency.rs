@@ -1,4 +1,4 @@
-//! Request ids: the second try of a write returns the first answer.
+//! Tests of idempotent writes: a retry with the same request id returns the first response.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ async fn another_statement_under_the_same_id_is_a_conflict() {
         let error = send(&db, &root, &with(sql, param, None)).await.unwrap_err();
         assert_eq!(error.code, ErrorCode::Conflict, "{sql}");
     }
-    // The id is the user's own.
+    // Request ids are scoped to the user.
     send(&db, &alice(), &with(insert, json!(2), None))
         .await
         .unwrap();
@@ -125,7 +125,7 @@ async fn each_statement_of_a_batch_is_repeatable_by_itself() {
             "[[1,1],[2,0]]"
         );
     }
-    // What failed was not kept: it may succeed later.
+    // A failure is not recorded, so a retry can succeed.
     db.run(&root, "DELETE FROM notes WHERE id = 2").await;
     let first = send_once(&db, &root, "batch", batch).await.unwrap();
     assert_eq!(send_once(&db, &root, "batch", batch).await.unwrap(), first);

@@ -1,4 +1,4 @@
-//! Which key or index serves a query, and what becomes of entries.
+//! Tests of index selection and of the removal of index entries.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use kalam_store::{Family, Reader as _, meta};
 use crate::support::database::Db;
 use crate::support::requests::{alice, root, verdict};
 
-/// More messages than are read without the planner, in 100 rooms.
+/// Creates 100 rooms with more messages in total than a direct read accepts.
 async fn chat() -> Db {
     let db = Db::on_disk();
     for sql in [
@@ -26,7 +26,7 @@ async fn chat() -> Db {
     db
 }
 
-/// Primary keys and entries.
+/// Counts the stored primary keys and index entries.
 fn stored_keys(db: &Db) -> usize {
     let mut count = 0;
     db.engine
@@ -111,7 +111,7 @@ async fn explain_names_the_index_and_the_rows_that_are_read() {
 async fn i15_entries_of_cold_rows_count_no_more_and_are_swept() {
     let db = chat().await;
     let (root, before) = (root(), stored_keys(&db));
-    // More old rows than a command carries.
+    // The old rows are too large in total to be included in a command.
     db.run(
         &root,
         "UPDATE m SET body = body || repeat('x', 500); STORAGE FLUSH TABLE m",

@@ -1,4 +1,4 @@
-//! Limits of results, commands and time (I13).
+//! Tests of the limits on result size, command size and execution time (I13).
 
 use std::time::Duration;
 
@@ -50,7 +50,7 @@ async fn i13_results_end_with_an_error_at_their_limit() {
         verdict(&db, &root, "SELECT * FROM t LIMIT 10").await,
         Ok(())
     );
-    // Rows that only go from a table into another are no result.
+    // Rows that INSERT … SELECT copies do not count as a result.
     db.run(&root, "UPDATE t SET x = 'y' WHERE x = 'x'").await;
     db.run(&root, "UPDATE t SET x = repeat('z', 3000) WHERE id = 1")
         .await;
@@ -127,7 +127,7 @@ async fn i13_a_text_has_a_limit() {
     assert_eq!(code(&db, &root(), &sql).await, ErrorCode::StatementTooLarge);
 }
 
-/// Rows by key are judged on the threads of the server; what takes them long goes to those of queries.
+/// A key lookup evaluates its filter on the server's threads. An expensive filter moves to the query threads.
 #[tokio::test]
 async fn conditions_on_a_long_text_are_the_same_by_key() {
     let db = limited(Limits::default()).await;
@@ -222,7 +222,7 @@ async fn i13_a_write_ends_with_the_row_that_is_too_much() {
     let text = [serde_json::Value::from("x".repeat(1_000_000))];
     let keys = (1..=40).map(|id| id.to_string()).collect::<Vec<_>>();
     let rows = (100..140).map(|id| format!("({id}, CONCAT($1, 1 / (139 - {id})))"));
-    // The last row fails by itself, if it is ever made.
+    // The last row divides by zero if it is ever evaluated.
     let new = "x = CONCAT($1, 1 / (40 - id))";
     for sql in [
         format!("UPDATE t SET {new} WHERE id IN ({})", keys.join(", ")),
@@ -275,7 +275,7 @@ async fn i13_what_functions_give_counts_as_memory() {
         let error = db.error(&root, &sql).await;
         assert!(error.message.contains("memory"), "{sql:.80}: {error:?}");
     }
-    // It is given back.
+    // The memory is released.
     for _ in 0..10 {
         let sql = format!("SELECT {}", columns(10, "1000000"));
         assert_eq!(verdict(&db, &root, &sql).await, Ok(()));
@@ -320,7 +320,7 @@ async fn i13_answers_count_until_they_have_left() {
         assert_eq!(first.error, None);
         let second = run(LARGE).await;
         assert_eq!(second.error.unwrap().code, ErrorCode::ResultTooLarge);
-        // Others go on: what is small, what needs memory to run, and what has been written.
+        // Other statements still succeed: small results, queries that need working memory, and committed writes.
         assert_eq!(run("SELECT * FROM t WHERE id = 1001").await.error, None);
         let groups = run("SELECT x, count(*) FROM t GROUP BY x").await;
         assert_eq!(groups.error, None);
@@ -338,7 +338,7 @@ async fn functions_that_copy_take_batches_of_any_size() {
         "INSERT INTO t SELECT value, repeat('X', 20000) FROM generate_series(1, 100)",
     )
     .await;
-    // 8,192 rows at once, whose texts have 160 MB.
+    // The join produces batches of 8,192 rows, each with 160 MB of strings.
     let sql = "SELECT max(length(lower(a.x))) FROM t a JOIN t b ON length(a.x) = length(b.x)";
     assert_eq!(db.rows(&root, sql).await, "[[20000]]");
 }
@@ -366,7 +366,7 @@ async fn i13_the_audit_log_may_be_larger_than_memory() {
         };
         db.engine.audit(record).await.unwrap();
         assert_eq!(verdict(&db, &root, count).await, Ok(()));
-        // A live query keeps all of its rows.
+        // A live query holds all of its rows in memory.
         let mut viewer = Viewer::connect(&db, &root);
         viewer.see("log", "SELECT * FROM system.audit_log");
         let live = db.rows(&root, "SELECT count(*) FROM system.live").await;
@@ -418,7 +418,7 @@ async fn i13_a_stream_that_nobody_reads_ends_with_an_error() {
         match rows.batches.next().await {
             Some(Ok(_)) => tokio::time::sleep(Duration::from_millis(2_400)).await,
             Some(Err(error)) => break error,
-            None => panic!("a cut result looks like a whole one"),
+            None => panic!("a truncated result looks like a complete one"),
         }
     };
     assert_eq!(error.code, ErrorCode::StatementTimeout);

@@ -1,5 +1,5 @@
-//! Values as users write them: decimals, numbers out of range, text for numbers and times, UUIDs. Each filter is asked
-//! for by key, where no planner is involved, and through the planner.
+//! Tests of literals and parameters as users write them: decimals, out-of-range numbers, strings for numbers and times,
+//! and UUIDs. Each filter runs both in a primary key lookup, which bypasses the planner, and through the planner.
 
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{ErrorCode, ServerError};
@@ -36,7 +36,7 @@ async fn table() -> Db {
     db
 }
 
-/// What a filter finds in row 123, by key and by a scan; both agree.
+/// Returns whether `filter` matches row 123, after checking that a key lookup and a scan agree.
 async fn finds(db: &Db, filter: &str, params: &[Json]) -> bool {
     let scan = format!("SELECT id FROM t WHERE {filter} AND n > 0 ORDER BY id");
     let key = format!("SELECT id FROM t WHERE id = 123 AND {filter}");
@@ -104,7 +104,7 @@ async fn decimals_compare_with_numbers_as_written() {
     }
 }
 
-/// Sends a request with one parameter as text: a JSON value has lost digits already.
+/// Sends a request whose one parameter is raw JSON text, because a parsed JSON number has already lost precision.
 async fn send_text(db: &Db, sql: &str, param: &str) -> Result<String, ServerError> {
     let text = format!(r#"{{"sql":{},"params":[{param}]}}"#, json!(sql));
     let request: SqlRequest = serde_json::from_str(&text).unwrap();
@@ -269,7 +269,7 @@ async fn results_out_of_range_are_errors() {
         "CAST(1e300 AS BIGINT)",
         "CAST(99999999999 AS DECIMAL(10,2))",
     ] {
-        // INT with a BIGINT literal is computed as BIGINT: only what is stored must fit.
+        // INT combined with a BIGINT literal is computed as BIGINT. Only the stored value must fit the column.
         let wide = matches!(expr, "n + 1" | "n * 2" | "-n - 2");
         for filter in ["id = 123", "n > 0"] {
             let select = format!("SELECT {expr} AS x FROM t WHERE {filter}");

@@ -1,4 +1,4 @@
-//! SUBSCRIBE TO over HTTP, KILL LIVE QUERY, and the tables that show subscriptions and connections.
+//! Tests of SUBSCRIBE TO over HTTP, KILL LIVE QUERY, and the system tables that list subscriptions and connections.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 use crate::support::database::{Db, caller};
 use crate::support::requests::{alice, code, root, verdict};
 
-/// An open connection. It has no socket: what would be sent is dropped.
+/// An open connection without a socket. Outgoing messages are discarded.
 pub struct Viewer {
     conn: Conn,
 }
@@ -51,7 +51,7 @@ impl Viewer {
         self.subscribe(serde_json::from_value(request).unwrap());
     }
 
-    /// Runs what it waits for.
+    /// Runs the snapshot loads that the connection is waiting for.
     fn settle(&mut self) {
         self.conn.take_events(Timestamp::now());
         while let Some(output) = self.conn.poll_output() {
@@ -77,7 +77,7 @@ async fn chat() -> Db {
     db
 }
 
-/// The cells of the one row that SUBSCRIBE TO answers.
+/// Runs a SUBSCRIBE TO statement and returns its only row.
 async fn offered(db: &Db, caller: &Caller, request: &SqlRequest, meta: RequestMeta<'_>) -> Json {
     let mut outcome = db.executor.execute(caller, request, meta).await;
     assert_eq!(outcome.error, None, "{}", request.sql);
@@ -268,7 +268,7 @@ async fn i8_a_live_query_is_killed_by_its_owner_and_by_administrators() {
     let missing = db.error(&bob, "KILL LIVE QUERY 'none'").await;
     assert_eq!(hidden.code, ErrorCode::NotFound);
     assert_eq!(hidden.to_string().replace(&id, "none"), missing.to_string());
-    // Services see it, and may not end it.
+    // A service can see the live query, but may not kill it.
     let service = caller("svc", Role::Service);
     assert_eq!(
         code(&db, &service, &kill).await,

@@ -1,4 +1,4 @@
-//! Pages in the order of the primary key: what the executor reads by key is what the planner finds.
+//! Tests of pagination in primary key order: reading by key returns the same rows as the planner.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::support::database::{Db, caller};
 use crate::support::requests::{alice, root};
 
-/// Conversations with 30 messages each, of which some were changed and some deleted.
+/// Creates conversations with 30 messages each, and then updates and deletes some of the messages.
 async fn chat() -> Db {
     let db = Db::open();
     let (root, alice) = (root(), alice());
@@ -41,7 +41,7 @@ async fn chat() -> Db {
     db
 }
 
-/// The same query of the table and of a subquery, which only the planner reads.
+/// Runs the query on the table and on a subquery, which forces the planner. Checks that both return the same rows.
 async fn agree(db: &Db, projection: &str, rest: &str, params: &[Json]) -> String {
     let page = format!("SELECT {projection} FROM chat {rest}");
     let planned = format!("SELECT {projection} FROM (SELECT * FROM chat) AS chat {rest}");
@@ -82,6 +82,7 @@ async fn rare_rows_are_found_behind_many_others() {
     assert_ne!(agree(&db, "*", rest, &[]).await, "[]");
 }
 
+/// A randomly generated query for one page.
 #[derive(Debug)]
 struct Question {
     fixed: usize,

@@ -1,4 +1,4 @@
-//! Who may do what: the table of rights, hidden and missing tables, EXECUTE AS.
+//! Tests of the permissions of each role, of hidden and missing tables, and of EXECUTE AS.
 
 use kalam_link_core::{ErrorCode, Role};
 use kalam_model::Caller;
@@ -124,7 +124,7 @@ async fn statements_by_role() {
     let db = world().await;
     let root = root();
     db.run(&root, "CREATE NAMESPACE n").await;
-    // From which role on each is allowed. None of them leaves anything that the next role would meet.
+    // Each statement with the lowest role that may run it, and a statement that undoes it for the next role.
     for (least, sql, undo) in [
         (
             Role::Service,
@@ -207,7 +207,7 @@ async fn nobody_manages_accounts_above_their_role() {
     db.run(&dora, "RESTORE USER 'bob'").await;
 }
 
-/// Everything that names a table says the same about one that is hidden and one that is missing.
+/// Every statement that names a table fails with the same error for a hidden table and for a missing table.
 #[tokio::test]
 async fn hidden_and_missing_are_the_same() {
     let db = world().await;
@@ -402,7 +402,7 @@ async fn execute_as_tells_nothing_about_accounts_out_of_reach() {
         answers.dedup();
         assert_eq!(answers.len(), 1, "{answers:?}");
     }
-    // Those who manage accounts may know.
+    // Callers who manage accounts may learn whether an account exists.
     let error = db
         .error(&root(), "EXECUTE AS USER 'nobody' (SELECT 1)")
         .await;

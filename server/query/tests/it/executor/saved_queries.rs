@@ -1,4 +1,4 @@
-//! Saved queries and history: who sees them, and their limits.
+//! Tests of the visibility and the limits of saved queries and query history.
 
 use kalam_link_core::ErrorCode;
 

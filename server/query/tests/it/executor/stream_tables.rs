@@ -1,4 +1,4 @@
-//! STREAM tables: append-only, per user or PUBLIC.
+//! Tests of STREAM tables, which are append-only and either per user or PUBLIC.
 
 use std::pin::pin;
 
@@ -118,12 +118,12 @@ async fn expired_rows_are_gone_at_once() {
     )
     .await;
     assert_eq!(db.rows(&root, "SELECT * FROM short").await, "[]");
-    // A row that nobody sees keeps no column from becoming NOT NULL.
+    // An expired row does not prevent SET NOT NULL.
     db.run(&root, "ALTER TABLE short ADD COLUMN c INT NOT NULL")
         .await;
 }
 
-/// It waits for an ALTER here, as it may for a long query before it.
+/// The INSERT waits for an ALTER here. It could equally wait for a long query earlier in its request.
 #[tokio::test]
 async fn a_row_lives_from_its_write_on_and_not_from_the_start_of_its_statement() {
     let db = streams().await;
@@ -144,7 +144,7 @@ async fn a_row_lives_from_its_write_on_and_not_from_the_start_of_its_statement()
     assert!(SeqId(seq.parse().unwrap()).unix_ms() > begun_ms, "{rows}");
 }
 
-/// What is hidden lies before the change, whatever the clock said then.
+/// Raising the TTL only keeps rows hidden that were written before the change, regardless of the clock.
 #[tokio::test]
 async fn a_longer_life_hides_no_rows_to_come() {
     let db = streams().await;

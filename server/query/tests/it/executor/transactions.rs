@@ -1,4 +1,4 @@
-//! BEGIN … COMMIT within one request.
+//! Tests of BEGIN … COMMIT within one request.
 
 use std::sync::Arc;
 
@@ -208,7 +208,7 @@ async fn reads_see_own_writes_or_are_refused() {
     assert_eq!(content(&db).await, "[[1,99],[2,20]] []");
 }
 
-/// It gets its number with the commit: what a condition made of another one would be chance.
+/// A row gets its sequence number at commit, so a condition on an earlier value would have an arbitrary result.
 #[tokio::test]
 async fn the_number_of_a_row_that_the_transaction_wrote_is_refused() {
     let db = two_tables().await;

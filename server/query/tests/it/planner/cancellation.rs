@@ -1,6 +1,7 @@
-//! A query stops after KILL QUERY, a timeout or a disconnect, even if its operators produce no output.
+//! Tests that a query stops after KILL QUERY, a timeout or a disconnect, even if its operators produce no output.
 //!
-//! `system.queries` lists a query until its last operator has stopped. Each query here would run for far longer than a test may.
+//! `system.queries` lists a query until its last operator has stopped. Unless it is cancelled, each query here runs for
+//! far longer than a test may.
 
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use kalam_query::Limits;
 use crate::support::database::{Db, caller};
 use crate::support::requests::{alice, code, root};
 
-/// Its one probe batch is compared with four million rows.
+/// A join that compares a single probe batch with four million rows.
 const JOIN: &str = "SELECT count(*) FROM range(4000000) a JOIN range(4000001) b \
     ON a.value % 7 = b.value + 9 OR a.value + b.value < 0";
 
-/// Each query with an operator that its plan must contain. `endless` has more rows than can ever be read.
+/// Pairs of an operator and a query whose plan must contain it. `endless` has more rows than can ever be read.
 const QUERIES: [(&str, &str); 17] = [
     ("NestedLoopJoinExec", JOIN),
     (
@@ -89,7 +90,7 @@ fn patient() -> Db {
     open(3_600_000)
 }
 
-/// The ids of the queries that `viewer` sees, except the one that asks.
+/// Returns the ids of the queries that `viewer` can see, excluding the query that lists them.
 async fn listed(db: &Db, viewer: &Caller) -> Option<Vec<String>> {
     let sql = "SELECT query_id FROM system.queries WHERE query NOT LIKE '%system.queries%'";
     let reply = db.ask(viewer, sql, &[]).await.ok()?;
@@ -106,7 +107,8 @@ async fn wait_for_queries(db: &Db, count: usize) -> Vec<String> {
     }
 }
 
-/// Waits for the one query, and gives it time to reach its long loop. The outcome is the same if it has not.
+/// Waits until one query is running, and gives it time to reach its long loop. The test passes even if the query has
+/// not reached the loop.
 async fn running(db: &Db) -> String {
     let id = wait_for_queries(db, 1).await.remove(0);
     tokio::time::sleep(Duration::from_millis(400)).await;

@@ -1,4 +1,4 @@
-//! Every column type through the planner: read, compared and shown.
+//! Tests that the planner reads, compares and returns every column type.
 
 use kalam_link_core::{ErrorCode, Role};
 use serde_json::json;
@@ -154,7 +154,7 @@ async fn expressions_have_wire_types() {
     assert_eq!(reply.names[9], "count(*)");
 }
 
-/// The last year of nanoseconds is 2262, and `9999-12-31` stands for "without end" in many tables.
+/// Nanosecond timestamps end in the year 2262, but many tables use `9999-12-31` to mean "never expires".
 #[tokio::test]
 async fn times_are_compared_beyond_the_year_2262() {
     let db = Db::planning();

@@ -1,10 +1,11 @@
-//! Joins by the names of columns: these stand for both tables, whatever else has a column of that name.
+//! Tests of joins with USING and NATURAL. A join column refers to both tables, even if another table in scope has a
+//! column with the same name.
 
 use kalam_link_core::{ErrorCode, Role};
 
 use crate::support::database::{Db, caller};
 
-/// `staff` is sorted behind `banned`, and has a row without a partner there.
+/// Creates the test tables. `staff` sorts after `banned` by name, and has a row without a match in `banned`.
 async fn staff() -> Db {
     let db = Db::planning();
     let root = caller("root", Role::System);
@@ -84,7 +85,7 @@ async fn a_column_of_using_can_be_named_wherever_columns_can() {
             "SELECT author FROM n.notes WHERE id IN (SELECT id FROM n.staff JOIN n.banned USING (id))",
             r#"[["bob"]]"#,
         ),
-        // `id` is that of the staff, and not that of the notes around the subquery.
+        // `id` refers to `staff`, not to `notes` in the outer query.
         (
             "SELECT author FROM n.notes WHERE author IN (SELECT s.name FROM n.staff s JOIN n.banned b USING (id) WHERE id = 7)",
             r#"[["ann"]]"#,
@@ -120,7 +121,7 @@ async fn a_column_of_using_can_be_named_wherever_columns_can() {
     }
 }
 
-/// Changes by condition read `_seq`, which every table has.
+/// Every table has `_seq`, and an UPDATE or DELETE with a condition reads it.
 #[tokio::test]
 async fn natural_joins_leave_seq_out() {
     let db = staff().await;
@@ -156,7 +157,7 @@ async fn natural_joins_leave_seq_out() {
     assert_eq!(db.rows(&root, "SELECT id FROM n.notes").await, "[[7]]");
 }
 
-/// A query of WITH means the table of its own name.
+/// Inside a CTE, the CTE's own name refers to the table with that name.
 #[tokio::test]
 async fn with_may_take_the_name_of_a_table() {
     let db = staff().await;
@@ -170,7 +171,7 @@ async fn with_may_take_the_name_of_a_table() {
     assert_eq!(db.rows(&root, sql).await, r#"[[1,"ann"]]"#);
 }
 
-/// Views on views are each looked up once, however deep they are.
+/// Each nested view is resolved once, regardless of the nesting depth.
 #[tokio::test]
 async fn views_can_be_joined_by_the_names_of_their_columns() {
     let db = staff().await;
@@ -191,7 +192,7 @@ async fn views_can_be_joined_by_the_names_of_their_columns() {
     assert_eq!(rows, r#"[[7,"ann","x"],[8,"bob","y"],[9,"cid",null]]"#);
 }
 
-/// Rows without a partner have NULL where the others all have the same.
+/// The column is constant in matched rows, but NULL in unmatched rows.
 #[tokio::test]
 async fn rows_are_in_order_of_a_column_that_is_constant_before_an_outer_join() {
     let top = "(SELECT max(id) AS id, 'top' AS top FROM n.staff) q";
@@ -223,7 +224,7 @@ async fn rows_are_in_order_of_a_column_that_is_constant_before_an_outer_join() {
     .await;
 }
 
-/// An aggregate without groups has a row even if there is nothing to count.
+/// An aggregate without GROUP BY returns a row even for empty input.
 #[tokio::test]
 async fn conditions_that_name_no_column_hold_for_the_row_of_an_aggregate() {
     check(&[

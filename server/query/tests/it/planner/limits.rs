@@ -1,4 +1,5 @@
-//! Queries that would take all time or memory end with a typed error, and the server goes on.
+//! Tests that queries which would exhaust time or memory fail with a specific error code, and that the server keeps
+//! running.
 
 use kalam_link_core::{ErrorCode, Role};
 use kalam_query::Limits;
@@ -138,7 +139,7 @@ async fn nested_concatenation_doubles() {
     }
 }
 
-/// `n.large` has a row with a text of 100 KB and two small ones.
+/// Creates `n.large` with two small rows and one row that holds a 100 KB string.
 async fn large() -> Db {
     let db = Db::open();
     let root = caller("root", Role::System);
@@ -190,7 +191,7 @@ async fn i13_a_row_that_is_repeated_makes_no_batch_too_large() {
     }
 }
 
-/// Rows that are too large for a batch come in others, and none is lost or comes twice.
+/// Rows that do not fit into one batch move to later batches, and none is lost or duplicated.
 #[tokio::test(flavor = "multi_thread")]
 async fn joins_of_large_rows_give_what_those_of_small_ones_give() {
     let db = large().await;
@@ -264,7 +265,7 @@ async fn i13_window_functions_count_as_memory() {
     }
     let wide = "(SELECT value, repeat('x', 1000 + value % 2) AS x FROM generate_series(1, 100000))";
     for sql in [
-        // One text for each row.
+        // One large string per row.
         "SELECT min(x) OVER (), id FROM n.t",
         "SELECT min(x) OVER (ORDER BY id) FROM n.t",
         "SELECT min(x) OVER (ORDER BY id ROWS BETWEEN 3000 PRECEDING AND CURRENT ROW) FROM n.t",
@@ -273,11 +274,11 @@ async fn i13_window_functions_count_as_memory() {
         "SELECT last_value(x) OVER (ORDER BY id DESC ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING) FROM n.t",
         "SELECT string_agg(x, ',') OVER () FROM n.t",
         "SELECT array_agg(x) OVER (ORDER BY id) FROM n.t",
-        // One constant for each row.
+        // One large constant per row.
         "SELECT lag(x, 3000, repeat('z', 100000)) OVER (ORDER BY id) FROM n.t",
         "SELECT min(coalesce(x, repeat('z', 100000))) OVER () FROM n.t",
         "SELECT count(*) FILTER (WHERE length(coalesce(x, repeat('z', 100000))) > 0) OVER () FROM n.t",
-        // The rows themselves.
+        // The input rows themselves are too large.
         "SELECT count(*) OVER () FROM generate_series(1, 100000000)",
         &format!("SELECT lead(value, 1000000000) OVER (), x FROM {wide}"),
         &format!("SELECT sum(value) OVER (ROWS 1000000000 PRECEDING), x FROM {wide}"),
@@ -286,7 +287,7 @@ async fn i13_window_functions_count_as_memory() {
         assert_eq!(error.code, ErrorCode::ResultTooLarge, "{sql}: {error:?}");
         assert!(error.message.contains("memory"), "{sql}: {error:?}");
     }
-    // What is given back in time may be more than memory together.
+    // The total may exceed the memory limit if the memory is released along the way.
     for (sql, rows) in [
         (
             "SELECT count(*), max(length(a)) FROM (SELECT lag(x) OVER (ORDER BY id) AS a FROM n.t)",
@@ -305,7 +306,7 @@ async fn i13_window_functions_count_as_memory() {
     }
 }
 
-/// Texts take another way than numbers, to the same rows.
+/// Strings use a different code path from numbers, and must produce the same rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn window_functions_give_texts_as_they_give_numbers() {
     let db = Db::open();
@@ -342,7 +343,7 @@ async fn window_functions_give_texts_as_they_give_numbers() {
             "ORDER BY id ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING",
         ] {
             let over = |column: &str| format!("{} OVER ({window})", function.replace('$', column));
-            // In one query both might take the way of texts.
+            // Use separate queries, because in a single query both columns might use the code path for strings.
             let numbers = format!("SELECT id, {} AS v FROM n.t ORDER BY id", over("number"));
             let texts = format!(
                 "SELECT id, CAST(v AS INT) AS v FROM (SELECT id, {} AS v FROM n.t) ORDER BY id",

@@ -1,4 +1,4 @@
-//! A plan that is kept serves others, later, with their own rights, rows, time and parameters (I8).
+//! Tests that a cached plan runs with the permissions, rows, time and parameters of each execution (I8).
 
 use kalam_link_core::ErrorCode;
 use kalam_query::Limits;

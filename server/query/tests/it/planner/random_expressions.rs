@@ -1,5 +1,5 @@
-//! What `kalam_sql` evaluates itself equals what DataFusion gives for the same rows, or it says NotSimple; live queries
-//! likewise, or they are refused.
+//! Compares `kalam_sql`'s evaluator with DataFusion on random expressions. The evaluator must return the same values or
+//! `NotSimple`. A live query must return the same rows or be rejected.
 
 use std::sync::Arc;
 
@@ -10,17 +10,17 @@ use serde_json::{Value as Json, json};
 
 use crate::support::database::{Db, caller};
 
-/// Expressions that are tried; `KALAM_PROPERTY_CASES` asks for more.
+/// The number of expressions to test. `KALAM_PROPERTY_CASES` overrides it.
 const CASES: u64 = 400;
 
-/// Filters of live queries that are tried.
+/// The number of live query filters to test.
 const FILTERS: u64 = 2_000;
 
 const COLUMNS: &str = "id INT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, l BIGINT, f FLOAT, d DOUBLE, \
                        n DECIMAL(12,3), x TEXT, y TEXT, ts TIMESTAMP, da DATE, u UUID, dt DATETIME, ti TIME, j JSON, \
                        r BYTES";
 
-/// Forms of which a part may go unevaluated.
+/// Constructs that may short-circuit, leaving an operand unevaluated.
 const MAY_SKIP: [&str; 7] = ["CASE", "AND", "OR", "NULL", "nullif", "coalesce", " IN "];
 
 struct NoIds;
@@ -37,7 +37,7 @@ impl IdSource for NoIds {
     }
 }
 
-/// A small generator of numbers, so that a case is known by its seed.
+/// A small pseudo-random number generator, so that a seed identifies a test case.
 struct Dice(u64);
 
 impl Dice {
@@ -53,6 +53,7 @@ impl Dice {
     }
 }
 
+/// The type of expression to generate.
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
     Bool,
@@ -353,7 +354,7 @@ fn cell(value: &Value) -> Json {
     serde_json::from_slice(&json).unwrap()
 }
 
-/// What the evaluator gives for each row, or nothing if the planner has to.
+/// Returns the evaluator's result for each row, or `None` if the expression needs the planner.
 fn evaluated(
     sql: &str,
     table: &TableDef,
@@ -385,7 +386,7 @@ fn evaluated(
     )
 }
 
-/// A table with the rows, behind DataFusion and as they are.
+/// A populated table for DataFusion to read, and the same rows as values for the evaluator.
 struct Filled {
     db: Db,
     root: Caller,
@@ -470,7 +471,8 @@ async fn expressions_equal_those_of_datafusion_or_are_not_simple() {
             (Ok(own), Ok(reply)) => {
                 let planned: Vec<(i32, Json)> = serde_json::from_str(&reply.rows).unwrap();
                 for ((row, own), (_, planned)) in rows.iter().zip(&own).zip(&planned) {
-                    // DataFusion simplifies some IN lists to false where they are NULL: the same to a filter.
+                    // DataFusion simplifies some IN lists to false where the result is NULL. A filter treats both the
+                    // same.
                     let as_filter = sql.contains(" IN ") && own.is_null() && *planned == false;
                     if own != planned && !as_filter {
                         mismatches.push(format!(
@@ -480,8 +482,8 @@ async fn expressions_equal_those_of_datafusion_or_are_not_simple() {
                     }
                 }
             }
-            // One side may meet an error where the other need not look: in a branch that is not taken, or beside a NULL
-            // that decides the result.
+            // One evaluator may hit an error in an operand that the other skips: in a branch that is not taken, or next
+            // to a NULL that decides the result.
             (Err(_), _) | (_, Err(_)) if MAY_SKIP.iter().any(|word| sql.contains(word)) => {}
             (Err(_), Err(_)) => {}
             (Ok(_), Err(error)) => {
@@ -498,7 +500,7 @@ async fn expressions_equal_those_of_datafusion_or_are_not_simple() {
     check_none(&mismatches);
 }
 
-/// The ids of the rows that a live query has, in its order.
+/// Returns the ids of the rows that match a live query, in the query's order.
 fn subscribed(query: &LiveQuery, rows: &[Vec<Value>]) -> Result<Vec<Json>, String> {
     let mut found = Vec::new();
     for row in rows {
@@ -514,7 +516,7 @@ fn subscribed(query: &LiveQuery, rows: &[Vec<Value>]) -> Result<Vec<Json>, Strin
     Ok(found.into_iter().map(|row| cell(&row[0])).collect())
 }
 
-/// A random order; the key makes it total.
+/// Returns a random ORDER BY list. It ends with the primary key, which makes the order total.
 fn order(dice: &mut Dice) -> String {
     let mut terms = String::new();
     for _ in 0..dice.roll(3) {
@@ -555,9 +557,10 @@ async fn live_queries_have_the_rows_that_datafusion_gives_or_are_refused() {
                     mismatches.push(format!("{live}\n  own {own:?}\n  DataFusion {planned:?}"));
                 }
             }
-            // As above: what one of them need not look at. An error ends the live query; it shows no wrong rows.
+            // As above, one evaluator may skip a failing operand. An error closes the live query, so it never shows
+            // wrong rows.
             (Err(_), _) | (_, Err(_)) if MAY_SKIP.iter().any(|word| filter.contains(word)) => {}
-            // DataFusion takes a cast of a column off and compares with the constant in the column's type.
+            // DataFusion removes a cast from a column and converts the constant to the column's type instead.
             (Err(_), Ok(_)) if filter.contains("CAST") => {}
             (Err(_), Err(_)) => {}
             (Ok(_), Err(error)) => {
@@ -596,7 +599,7 @@ async fn a_parameter_means_the_same_to_a_live_query_and_to_datafusion() {
         ("j = $1", vec![json!(5)]),
         ("j = $1", vec![json!({"a": 1})]),
         ("ti > $1 OR r = $2", vec![json!("00:00:01"), json!("AP8=")]),
-        // Beside columns of different types.
+        // One parameter that is used with columns of different types.
         ("i > $1 OR l > $1", vec![json!(5)]),
         ("dt > $1 OR ts > $1", vec![json!("1970-01-02")]),
         ("lower(x) LIKE $1 OR x = $1", vec![json!("a%")]),

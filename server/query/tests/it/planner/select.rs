@@ -1,4 +1,4 @@
-//! Queries that DataFusion plans: what they see, what they give, what they are called.
+//! Tests of planned queries: table visibility, results and result column names.
 
 use kalam_link_core::{ErrorCode, Role};
 use serde_json::json;
@@ -253,12 +253,12 @@ async fn filters_limits_and_keys_go_down_to_the_scan() {
     );
 }
 
-/// The partitions of a scan have every row once, whatever part of the table it reads.
+/// The partitions of a scan return every row exactly once, whichever part of the table is scanned.
 #[tokio::test]
 async fn groups_are_made_of_rows_that_are_read_in_partitions() {
     let db = chat().await;
     let alice = caller("alice", Role::User);
-    // Several statements, so that sequence numbers lie apart.
+    // Use several statements, so that the sequence numbers are spread out.
     for n in 0..40 {
         let sql = format!(
             "INSERT INTO chat.notes (id, body, stars)
@@ -297,7 +297,7 @@ async fn groups_are_made_of_rows_that_are_read_in_partitions() {
     let seq = seq.trim_matches(|c: char| !c.is_ascii_digit());
     let newer = query.replace("GROUP", &format!("WHERE _seq > {seq} GROUP"));
     assert_eq!(db.rows(&alice, &newer).await, expected(1_234));
-    // A part of the plan that runs several times reads everything each time.
+    // A subplan that runs several times reads all rows each time.
     let counts = "WITH RECURSIVE r(n, notes) AS (
             SELECT 0 AS n, CAST(0 AS BIGINT) AS notes
             UNION ALL
@@ -474,7 +474,8 @@ async fn explain_analyze_verbose_has_the_figures_of_each_partition() {
     }
 }
 
-/// `a` has the rows 1 'a', 2 NULL and 3 'c'; `b` has a NULL, `c` has none, and `e` is empty.
+/// Creates four tables. `a` has the rows (1, 'a'), (2, NULL) and (3, 'c'). `b` has a NULL, `c` has none, and `e` is
+/// empty.
 async fn with_nulls() -> Db {
     let db = Db::planning();
     let root = caller("root", Role::System);

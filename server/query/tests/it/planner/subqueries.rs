@@ -1,10 +1,11 @@
-//! Subqueries: what they say of rows that are not there, of NULL, and of columns from outside of them.
+//! Tests of subqueries with empty results, NULLs and correlated columns.
 
 use kalam_link_core::{ErrorCode, Role};
 
 use crate::support::database::{Db, caller};
 
-/// `u` has two rows for the first two of `t`, one for the third and none for the last. `e` is empty.
+/// Creates three tables. `u` has two matches for the first two rows of `t`, one for the third and none for the last.
+/// `e` is empty.
 async fn tables() -> Db {
     let db = Db::planning();
     let root = caller("root", Role::System);
@@ -20,7 +21,7 @@ async fn tables() -> Db {
     db
 }
 
-/// Each condition with the rows of `t` for which it holds.
+/// Checks that each condition selects the given ids from `t`.
 async fn check_conditions(cases: &[(&str, &str)]) {
     let db = tables().await;
     let root = caller("root", Role::System);
@@ -192,7 +193,7 @@ async fn conditions_on_columns_from_outside_keep_to_their_tables() {
     .await;
 }
 
-/// Several times of one day belong to the same row outside.
+/// Several timestamps on the same day match the same outer row.
 #[tokio::test]
 async fn an_aggregate_goes_through_all_rows_that_its_condition_picks() {
     let db = tables().await;
@@ -240,7 +241,7 @@ async fn a_value_is_null_where_its_subquery_gives_no_row() {
     .await;
 }
 
-/// `u` has two rows where `k` is 1: that matters only if a row of `t` asks for them.
+/// `u` has two rows where `k` is 1, which is an error only if a row of `t` matches them.
 #[tokio::test]
 async fn a_subquery_gives_the_value_of_its_only_row() {
     check_queries(&[
@@ -342,7 +343,7 @@ async fn limit_1_takes_the_first_row_of_a_subquery() {
     .await;
 }
 
-/// As in "how many messages are newer than what was read".
+/// A typical use is counting the messages that are newer than the last one read.
 #[tokio::test]
 async fn values_may_be_of_rows_that_are_not_equal_in_a_column() {
     check_queries(&[

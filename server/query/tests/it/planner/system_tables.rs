@@ -1,4 +1,4 @@
-//! `system.*` and `information_schema.*`: who sees them and what they hold.
+//! Tests of the visibility and the contents of `system.*` and `information_schema.*`.
 
 use kalam_link_core::{ErrorCode, Role};
 
@@ -155,7 +155,7 @@ async fn tables_of_the_server_are_shown_to_whoever_may_read_them() {
         let error = db.error(&root, sql).await;
         assert_eq!(error.code, ErrorCode::InvalidSql, "{sql}: {error:?}");
     }
-    // A hint names something else than what was asked for.
+    // A hint never suggests the name that the statement already used.
     let error = db.error(&root, "DROP TABLE system.users").await;
     assert_eq!((error.code, error.hint), (ErrorCode::TableNotFound, None));
 }

@@ -1,10 +1,11 @@
-//! Two tables with a column of each type and few different values, so that rows tie and filters match; and statements about them.
+//! Generates two tables and random statements for them. The tables have a column of each type and few distinct values,
+//! so that ties are common and filters match.
 
 use proptest::prelude::Rng as _;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use serde_json::Value as Json;
 
-/// Name, type, values that rows have, and further ones for filters. Values are JSON.
+/// A column's name, its type, the values that rows use, and extra values for filters. Values are JSON.
 type Column = (&'static str, &'static str, &'static str, &'static str);
 
 const COLUMNS: [Column; 13] = [
@@ -63,7 +64,7 @@ const COLUMNS: [Column; 13] = [
     ),
 ];
 
-/// `#` stands for the table.
+/// Expression templates, in which `#` is replaced by the table name.
 const VALUES: [&str; 16] = [
     "#.room + 1",
     "#.id % 3",
@@ -99,7 +100,8 @@ const CONDITIONS: [&str; 13] = [
     "#.body ILIKE 'b%'",
 ];
 
-/// They fail for some rows or for all. Which rows a LIMIT or another condition spares them is the choice of each engine.
+/// Expressions that fail for some or all rows. Each engine may skip different rows because of a LIMIT or another
+/// condition.
 const FAILING: [&str; 6] = [
     "10 / t.room",
     "t.n + t.n",
@@ -109,14 +111,16 @@ const FAILING: [&str; 6] = [
     "t.done + 1",
 ];
 
+/// A generated statement with its parameters.
 #[derive(Debug)]
 pub struct Query {
     pub sql: String,
     pub params: Vec<Json>,
-    /// Whether the order of its rows is promised.
+    /// Whether the row order is guaranteed.
     pub has_order: bool,
 }
 
+/// A seeded generator of tables, indexes, writes and queries.
 pub struct Generator {
     random: TestRng,
     params: Vec<Json>,
@@ -230,7 +234,7 @@ impl Generator {
         )
     }
 
-    /// The planner merges such conditions, and must keep NULL apart from FALSE when it does.
+    /// Generates several conditions on one column. The planner merges them, and must not confuse NULL with FALSE.
     fn conditions_on_one_column(&mut self) -> String {
         let column = self.pick(&COLUMNS[1..6]);
         let condition = self.combination("t", column, 3);
@@ -241,7 +245,7 @@ impl Generator {
         }
     }
 
-    /// Membership tests of one column, combined up to `depth` levels deep, in parentheses.
+    /// Generates a parenthesized combination of membership tests on one column, up to `depth` levels deep.
     fn combination(&mut self, table: &str, column: Column, depth: usize) -> String {
         if depth == 0 {
             return self.membership(table, column);
@@ -301,7 +305,7 @@ impl Generator {
         }
     }
 
-    /// A small table and many rows of a large one for each of its own.
+    /// Generates a join in which each row of a small table matches many rows of a large table.
     fn other_join(&mut self) -> String {
         let column = self.column().0;
         let (kind, not) = (
@@ -446,7 +450,7 @@ impl Generator {
         })
     }
 
-    /// As a literal or as a parameter, whose number [`finish`](Self::finish) settles.
+    /// Renders `value` as a literal or as a parameter. [`finish`](Self::finish) numbers the parameters.
     fn written(&mut self, value: Json) -> String {
         if self.below(2) == 0 {
             return literal(&value);
@@ -471,13 +475,13 @@ impl Generator {
         }
     }
 
-    /// The first ones more often, so that filters, orders and indexes meet.
+    /// Picks a column, favouring the first ones so that filters, sort orders and indexes often share a column.
     fn column(&mut self) -> Column {
         let among = self.pick(&[3, 6, COLUMNS.len()]);
         self.pick(&COLUMNS[..among])
     }
 
-    /// Short ones more often.
+    /// Generates a list, favouring short ones.
     fn list(
         &mut self,
         count_max: usize,

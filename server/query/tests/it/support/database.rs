@@ -1,4 +1,4 @@
-//! A database in memory, and its answers as text.
+//! An in-process test database that returns results as JSON text.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use kalam_store::{Store, StoreOptions};
 use serde_json::Value as Json;
 use tempfile::TempDir;
 
+/// A test database with its executor.
 pub struct Db {
     pub executor: Executor,
     pub engine: Arc<Engine>,
@@ -33,7 +34,7 @@ impl Db {
         Self::on(engine, limits)
     }
 
-    /// Rows can be flushed only from a log that is on a disk.
+    /// Opens a database in a temporary directory. Flushing requires a write-ahead log on disk.
     pub fn on_disk() -> Self {
         let folder = TempDir::new().unwrap();
         let store = Store::open(folder.path(), &StoreOptions::default())
@@ -47,12 +48,12 @@ impl Db {
         db
     }
 
-    /// The planner answers every query that does not name its rows by key.
+    /// Opens a database in which every query uses the planner, except for primary key lookups.
     pub fn planning() -> Self {
         Self::open().with_direct_rows(0)
     }
 
-    /// The same rows, of which plain queries read so many without the planner.
+    /// Returns another executor for the same data, whose direct reads are limited to `direct_rows_max` rows.
     pub fn with_direct_rows(&self, direct_rows_max: usize) -> Self {
         Self::on(
             Arc::clone(&self.engine),
@@ -84,7 +85,7 @@ impl Db {
         }
     }
 
-    /// The last result of a request, or why it failed.
+    /// Executes a request and returns its last result or its error.
     pub async fn ask(
         &self,
         caller: &Caller,
@@ -122,14 +123,14 @@ impl Db {
         })
     }
 
-    /// Runs statements that must work.
+    /// Runs statements that must succeed.
     pub async fn run(&self, caller: &Caller, sql: &str) {
         if let Err(error) = self.ask(caller, sql, &[]).await {
             panic!("{sql}: {error:?}");
         }
     }
 
-    /// The rows of a query as JSON.
+    /// Returns the rows of a query as JSON.
     pub async fn rows(&self, caller: &Caller, sql: &str) -> String {
         self.rows_with(caller, sql, &[]).await
     }
@@ -141,15 +142,16 @@ impl Db {
         }
     }
 
-    /// Code and message of a query that must fail.
+    /// Returns the error of a query that must fail.
     pub async fn error(&self, caller: &Caller, sql: &str) -> ServerError {
         match self.ask(caller, sql, &[]).await {
-            Ok(reply) => panic!("{sql} gave {}", reply.rows),
+            Ok(reply) => panic!("{sql} returned {}", reply.rows),
             Err(error) => error,
         }
     }
 }
 
+/// The result of one statement, with its rows as JSON text.
 #[derive(Debug)]
 pub struct Reply {
     pub names: Vec<String>,

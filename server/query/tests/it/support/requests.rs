@@ -1,4 +1,4 @@
-//! Whole requests and their whole answers.
+//! Helpers that send a complete request and return the complete response.
 
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{ErrorCode, Role, ServerError};
@@ -15,7 +15,7 @@ pub fn alice() -> Caller {
     caller("alice", Role::User)
 }
 
-/// A request, with all results as the JSON that a client gets.
+/// Executes a request and returns all results as the JSON that a client receives.
 pub async fn send(db: &Db, caller: &Caller, request: &SqlRequest) -> Result<String, ServerError> {
     let outcome = db
         .executor
@@ -27,7 +27,7 @@ pub async fn send(db: &Db, caller: &Caller, request: &SqlRequest) -> Result<Stri
     }
 }
 
-/// SQL with a request id.
+/// Executes `sql` with the request id `id`.
 pub async fn send_once(
     db: &Db,
     caller: &Caller,
@@ -42,7 +42,7 @@ pub async fn send_once(
     send(db, caller, &request).await
 }
 
-/// `Ok` or the code of the error.
+/// Executes `sql` and returns `Ok` or the error code.
 pub async fn verdict(db: &Db, caller: &Caller, sql: &str) -> Result<(), ErrorCode> {
     match db.ask(caller, sql, &[]).await {
         Ok(_) => Ok(()),
@@ -50,7 +50,7 @@ pub async fn verdict(db: &Db, caller: &Caller, sql: &str) -> Result<(), ErrorCod
     }
 }
 
-/// The code of a request that must fail.
+/// Returns the error code of a request that must fail.
 pub async fn code(db: &Db, caller: &Caller, sql: &str) -> ErrorCode {
     db.error(caller, sql).await.code
 }
