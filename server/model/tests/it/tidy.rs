@@ -10,6 +10,7 @@ use kalam_model::ErrorCode;
 
 mod docs;
 mod imports;
+mod layers;
 mod release;
 mod sources;
 
