@@ -214,7 +214,7 @@ settings! {
     /// Users who sign in with the token of an OpenID Connect provider.
     oidc: OidcConfig {
         /// Each with `issuer` and `audience`, and the optional fields that are described in
-        /// [sign-in](authentication.md#providers). In the environment a JSON array.
+        /// [sign-in](authentication.md#oidc-providers). In the environment a JSON array.
         providers: ProviderList = ProviderList::default(),
         /// How often the keys of a provider are fetched. A key that it has withdrawn holds until then.
         keys_seconds: u64 = 600,
