@@ -1,4 +1,4 @@
-//! What the user typed.
+//! The command-line arguments of `kalamdb-server`.
 
 use std::path::PathBuf;
 
@@ -13,32 +13,32 @@ use crate::config::Overrides;
     disable_help_subcommand = true
 )]
 pub struct Args {
-    /// Configuration file in TOML.
+    /// Path of the TOML configuration file.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Address to listen on.
+    /// IP address or host name to listen on.
     #[arg(long)]
     pub host: Option<String>,
-    /// Port to listen on; 0 takes a free one.
+    /// Port to listen on; 0 picks a free port.
     #[arg(long)]
     pub port: Option<u16>,
-    /// Folder in which everything is kept.
+    /// Directory in which all data is stored.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Print the configuration and end.
+    /// Print the effective configuration and exit.
     #[arg(long)]
     pub print_config: bool,
-    /// Check the configuration and end.
+    /// Validate the configuration and exit.
     #[arg(long)]
     pub check_config: bool,
-    /// Start although the log of writes is damaged, without what was written after the damage; or although the database is
-    /// gone, with the rows that its segments hold.
+    /// Recover before starting. If the write-ahead log is damaged, discard the writes after the damage. If the database
+    /// is missing, rebuild it from the rows in its segments.
     #[arg(long)]
     pub recover: bool,
 }
 
 impl Args {
-    /// The settings among the arguments.
+    /// Returns the settings that the arguments override.
     #[must_use]
     pub fn overrides(&self) -> Overrides {
         Overrides {

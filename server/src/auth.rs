@@ -1,8 +1,8 @@
-//! Who sends a request: passwords, tokens, API keys and tokens of OIDC providers to a [`Caller`].
+//! Authentication: resolves a password, an access token, an API key or an OIDC token to a [`Caller`].
 //!
-//! Accounts, password hashes, lockout and refresh families are the engine's; signatures and what a token says are here.
-//! Every check of a token looks at the account again (in memory), so a changed password or role, a dropped account and
-//! a logout take effect at once.
+//! The engine owns accounts, password hashes, lockout and refresh token families. This module owns token signatures and
+//! claims. Every token check looks up the account again (in memory), so a password change, a role change, a dropped
+//! account and a logout take effect immediately.
 
 mod connection_auth;
 pub(crate) mod credentials;
@@ -33,33 +33,33 @@ pub(crate) use connection_auth::Proof;
 pub(crate) use login::Session;
 pub(crate) use user_tokens::{Asked, Sponsor};
 
-/// Tokens whose signature was checked and that need no second check. About 400 bytes each.
+/// Capacity of the cache of tokens whose signature has been verified. An entry takes about 400 bytes.
 const VERIFIED_MAX: usize = 10_000;
 
-/// A token whose signature was checked.
+/// A token whose signature has been verified.
 struct Verified {
     claims: Claims,
-    /// Microseconds since 1970 until which its account counts as seen.
+    /// The time until which this token does not update its account's `last_seen` again, in microseconds since 1970.
     seen_until: AtomicI64,
 }
 
-/// An account that somebody has proved to be.
+/// An authenticated account, and the method that authenticated it.
 pub(crate) struct Access {
     pub user: Arc<UserRecord>,
     means: Means,
 }
 
-/// What it was proved by.
+/// The kind of credential that authenticated an account.
 enum Means {
     Password,
-    /// An access token of this server.
+    /// An access token issued by this server.
     Token {
         verified: Arc<Verified>,
-        /// Of the API key that asked for it.
+        /// The expiry of the API key that requested the token, if any.
         key_expiry: Option<Timestamp>,
     },
     Key(Box<ApiKey>),
-    /// A token of an OIDC provider.
+    /// A token issued by an OIDC provider.
     Provider {
         expires_at: Timestamp,
     },
@@ -70,7 +70,7 @@ impl Access {
         Caller::new(self.user.id.clone(), self.user.role)
     }
 
-    /// When the API key expires that it rests on.
+    /// Returns the expiry of the API key that this authentication depends on, if any.
     fn key_expiry(&self) -> Option<Timestamp> {
         match &self.means {
             Means::Token { key_expiry, .. } => *key_expiry,
@@ -80,14 +80,15 @@ impl Access {
     }
 }
 
-/// Accounts, tokens and sessions, as requests meet them.
+/// The authenticator for all requests. It verifies credentials and manages sessions.
 pub(crate) struct Auth {
     engine: Arc<Engine>,
     tokens: Tokens,
     providers: Providers,
     verified: Cache<Box<str>, Arc<Verified>>,
-    /// Sessions that ended while access tokens of theirs may be in `verified`, and when the last of these expires.
-    /// What is older than this process is found in the database, because its tokens are verified anew.
+    /// Revoked sessions whose access tokens may still be in `verified`, each with the time at which its last token
+    /// expires. Sessions revoked before this process started need no entry, because their tokens are verified against
+    /// the database on first use.
     ended: RwLock<HashMap<String, Timestamp>>,
 }
 
@@ -102,12 +103,12 @@ impl Auth {
         }
     }
 
-    /// Must run while the server does.
+    /// Keeps the signing keys of the OIDC providers up to date. Must run for as long as the server does.
     pub(crate) async fn keep_provider_keys(self: Arc<Self>) {
         self.providers.keep_keys().await;
     }
 
-    /// The caller of a statement that comes `from` an address.
+    /// Authenticates a request from the IP address `from` and returns its caller.
     pub(crate) async fn caller(
         &self,
         authorization: Option<Authorization<'_>>,
@@ -116,7 +117,7 @@ impl Auth {
         Ok(self.access(authorization, from).await?.caller())
     }
 
-    /// Who sends a request `from` an address: by a Bearer token, or by user name and password.
+    /// Authenticates a request from the IP address `from`, by Bearer token or by user name and password.
     pub(crate) async fn access(
         &self,
         authorization: Option<Authorization<'_>>,
@@ -130,7 +131,7 @@ impl Auth {
             }),
             Some(Authorization::Malformed) => Err(Failure::new(
                 ErrorCode::InvalidCredentials,
-                "the Authorization header is neither `Bearer <token>` nor `Basic <base64>`",
+                "the Authorization header must be `Bearer <token>` or `Basic <base64>`",
             )),
             None => Err(Failure::new(
                 ErrorCode::MissingAuthorization,
@@ -139,7 +140,8 @@ impl Auth {
         }
     }
 
-    /// What a Bearer token of any kind stands for. Only that of a provider may have to wait.
+    /// Authenticates a Bearer token of any kind. Only an OIDC token may have to wait, for its provider's keys or a
+    /// sign-up.
     pub(crate) async fn access_of_bearer(&self, token: &str) -> Result<Access, Failure> {
         if self.is_of_provider(token) {
             Box::pin(self.access_of_provider(token)).await
@@ -148,7 +150,7 @@ impl Auth {
         }
     }
 
-    /// What an access token or an API key of this server stands for.
+    /// Authenticates an access token or API key issued by this server.
     fn access_of_own(&self, token: &str) -> Result<Access, Failure> {
         let now = Timestamp::now();
         if token.starts_with(ApiKey::PREFIX) {
@@ -161,7 +163,7 @@ impl Auth {
         if verified.claims.kind != TokenKind::Access {
             return Err(Failure::new(
                 ErrorCode::InvalidCredentials,
-                "this is not an access token",
+                "the token is not an access token",
             ));
         }
         let user = self.user_of(&verified.claims)?;
@@ -181,7 +183,7 @@ impl Auth {
         Ok(Access { user, means })
     }
 
-    /// The account behind claims that are genuine, if they still hold.
+    /// Returns the account for verified claims, unless the session was revoked or the account has changed.
     fn user_of(&self, claims: &Claims) -> Result<Arc<UserRecord>, Failure> {
         if self.ended.read().contains_key(claims.family()) {
             return Err(session_ended());
@@ -189,7 +191,7 @@ impl Auth {
         self.account_of(claims)
     }
 
-    /// The account behind claims that are genuine, if it is still the one that they were made for.
+    /// Returns the account for verified claims, unless the account has changed since the token was issued.
     fn account_of(&self, claims: &Claims) -> Result<Arc<UserRecord>, Failure> {
         let user = self
             .engine
@@ -200,7 +202,8 @@ impl Auth {
             .ok_or_else(session_ended)
     }
 
-    /// A token that is genuine, in time, and of a session that was not ended before this process began.
+    /// Checks a token's signature and expiry. On a cache miss, also checks in the database that its session is not
+    /// revoked.
     fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Verified>, Failure> {
         if let Some(verified) = self.verified.get(token) {
             verified.claims.check_time(now)?;
@@ -220,7 +223,7 @@ impl Auth {
         Ok(verified)
     }
 
-    /// Refuses tokens of a session that has ended in the database.
+    /// Rejects a token whose session is revoked or missing in the database.
     fn check_family(&self, claims: &Claims) -> Result<(), Failure> {
         let family = meta::REFRESH_FAMILIES
             .get(&self.engine.snapshot(), claims.family())
@@ -232,18 +235,18 @@ impl Auth {
         }
     }
 
-    /// Access tokens of the session are void from now on.
+    /// Invalidates the session's cached access tokens immediately.
     fn end(&self, family: &str) {
         let until = self.tokens.access_expiry(Timestamp::now());
         self.ended.write().insert(family.to_owned(), until);
     }
 
-    /// Forgets what no token can refer to any more.
+    /// Removes expired tokens from the cache, and revoked sessions that no cached token can refer to.
     pub(crate) fn tidy(&self) {
         let now = Timestamp::now();
         {
-            // Tokens from before a restart may last longer than those of this process, and so than what is known here
-            // about the end of their session: without `verified`, the database is asked.
+            // A token issued before a restart may have a longer lifetime than this process's tokens, and so outlive its
+            // entry in `revoked_sessions`. Evicting it from `verified` forces its next use to check the database.
             let ended = self.ended.read();
             self.verified.retain(|_, verified| {
                 let claims = &verified.claims;
@@ -272,15 +275,15 @@ impl Auth {
 fn session_ended() -> Failure {
     Failure::new(
         ErrorCode::InvalidCredentials,
-        "the session has ended: log in again",
+        "the session is no longer valid: log in again",
     )
 }
 
-/// An error of the engine as the client of an auth route gets it.
+/// Converts an engine error for the client of an auth route. Internal errors are logged and their details withheld.
 pub(crate) fn failure_of(error: kalam_engine::Error) -> Failure {
     let code = error.code();
     if matches!(code, ErrorCode::InternalError | ErrorCode::DataCorrupt) {
-        tracing::error!(%error, "authentication failed inside the server");
+        tracing::error!(%error, "internal error during authentication");
         return Failure::new(code, "internal error");
     }
     let failure = Failure::new(code, error.to_string());

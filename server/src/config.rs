@@ -1,6 +1,7 @@
-//! Settings of the server: one struct, filled from defaults, a TOML file, the environment and the command line, in this
-//! order. Every setting is declared once, in `settings!` below; the reference page, `--print-config`, the variables of
-//! the environment and `system.settings` follow from it.
+//! The server's settings. Later sources take precedence: defaults, a TOML file, the environment, the command line.
+//!
+//! Every setting is declared once, in `settings!` below. The reference page, `--print-config`, the environment
+//! variables and `system.settings` are derived from that declaration.
 
 mod entry;
 mod load;
@@ -20,7 +21,7 @@ pub(crate) use providers::{AudienceClaim, KeySource, ProviderSetting};
 use value_types::Setting;
 pub(crate) use value_types::without_port;
 
-/// Declares `Config` and its sections together with what describes them.
+/// Declares `Config` and its sections, together with their defaults and descriptions.
 macro_rules! settings {
     (
         top { $($(#[doc = $top_doc:literal])+ $top:ident: $top_type:ty = $top_default:expr,)* }
@@ -34,7 +35,7 @@ macro_rules! settings {
         pub struct Config {
             $($(#[doc = $top_doc])+ pub $top: $top_type,)*
             $($(#[doc = $section_doc])+ pub $section: $section_type,)*
-            /// Where each setting that is not a default comes from.
+            /// The source of each setting that does not use its default.
             #[serde(skip)]
             origins: std::collections::BTreeMap<&'static str, Origin>,
         }
@@ -65,11 +66,11 @@ macro_rules! settings {
         )*
 
         impl Config {
-            /// Sections in the order of the reference: key and description.
+            /// The key and description of each section, in the order of the reference page.
             const SECTIONS: &'static [(&'static str, &'static str)] =
                 &[$((stringify!($section), concat!($($section_doc),+)),)*];
 
-            /// Every setting as it stands, in the order of the reference.
+            /// Returns every setting with its current value, in the order of the reference page.
             #[must_use]
             pub fn entries(&self) -> Vec<Entry> {
                 let defaults = Self::default();
@@ -87,7 +88,7 @@ macro_rules! settings {
                 ]
             }
 
-            /// Sets what `read` knows, by the path of each setting.
+            /// Calls `read` with the path of each setting, and applies the values that it returns.
             fn set_each(
                 &mut self,
                 origin: Origin,
@@ -116,176 +117,181 @@ macro_rules! settings {
 
 settings! {
     top {
-        /// When a write is acknowledged: `sync` after an fsync that all waiting writers share, `relaxed` at once with
-        /// an fsync every 100 ms, `relaxed:50ms` with another window. With `relaxed` a crash of the machine may lose
-        /// what was written within the window; a crash of the process loses nothing. Rows of STREAM tables, which
-        /// expire anyway, never wait for an fsync.
+        /// When writes are acknowledged. `sync` acknowledges after an fsync, using group commit. `relaxed` acknowledges
+        /// immediately and fsyncs every 100 ms; `relaxed:50ms` sets a different interval. With `relaxed`, a machine
+        /// crash can lose the writes of the last interval, but a process crash loses nothing. Writes to STREAM tables
+        /// never wait for an fsync, because their rows expire anyway.
         durability: DurabilitySetting = DurabilitySetting::default(),
     }
-    /// The listener.
+    /// The HTTP listener.
     server: ServerConfig {
-        /// Address to listen on. On another address than a loopback one, rate limits are on, cookies are `Secure` and
-        /// `/metrics` asks for a token.
+        /// IP address or host name to listen on. On a non-loopback address, rate limits apply, cookies are `Secure` and
+        /// `/metrics` requires a token.
         host: String = "127.0.0.1".to_owned(),
-        /// Whether a proxy on this machine takes requests from elsewhere to the server. Then a loopback address is
-        /// treated like any other.
+        /// Whether a reverse proxy on this machine forwards external requests to the server. If so, a loopback address
+        /// is treated like any other address.
         behind_proxy: bool = false,
-        /// Addresses of proxies, or their networks such as `10.0.0.0/8`, whose `X-Forwarded-For` is believed. Whoever
-        /// comes through another proxy has the address of that proxy.
+        /// IP addresses or networks (such as `10.0.0.0/8`) of proxies whose `X-Forwarded-For` header is trusted. A
+        /// client behind any other proxy appears with that proxy's address.
         trusted_proxies: Proxies = Proxies::default(),
-        /// Port to listen on; 0 takes a free one.
+        /// Port to listen on; 0 picks a free port.
         port: u16 = 8080,
-        /// Threads that serve requests; 0 means one per processor.
+        /// Number of threads that serve requests; 0 means one per CPU.
         worker_threads: usize = 0,
-        /// Connections at the same time, WebSockets among them; more wait until one ends. Never more than the system
-        /// lets the process have files open.
+        /// Maximum number of concurrent connections, including WebSockets. Further connections wait until one closes.
+        /// The process's open file limit can lower this maximum.
         connections_max: usize = 20_000,
-        /// How long a connection may take to send the headers of a request. An idle connection is closed after this
-        /// time too: keep it above the idle time of a load balancer, commonly 60 s.
+        /// Time limit for receiving a request's headers. Idle connections are also closed after this time, so keep it
+        /// above your load balancer's idle timeout, which is commonly 60 s.
         header_timeout_ms: u64 = 75_000,
-        /// Bytes of the headers of a request.
+        /// Maximum size of a request's headers.
         header_bytes_max: usize = 32_768,
-        /// How long a client may take to send the body of a request.
+        /// Time limit for receiving a request body.
         body_timeout_ms: u64 = 30_000,
-        /// How long a stopping server waits for the requests that it is working on. `docker stop` waits 10 s in all.
+        /// How long a graceful shutdown waits for requests in flight. `docker stop` allows 10 s in total.
         drain_timeout_ms: u64 = 5_000,
     }
-    /// Where everything is kept.
+    /// The location of the data.
     data: DataConfig {
-        /// The data folder. Created if missing; one server at a time uses it.
+        /// The data directory. It is created if it is missing. Only one server can use it at a time.
         dir: std::path::PathBuf = std::path::PathBuf::from("./data"),
     }
-    /// What this server is among others.
+    /// The identity of this server.
     node: NodeConfig {
-        /// Number from 0 to 1023 that makes the ids of `SNOWFLAKE_ID()` unique among servers.
+        /// A number from 0 to 1023. Give each server a different one to make `SNOWFLAKE_ID()` unique across servers.
         number: u16 = 0,
     }
-    /// RocksDB and the cold tier.
+    /// The hot tier (RocksDB) and the cold tier.
     storage: StorageConfig {
-        /// Cache of blocks read from disk, with indexes and key filters, which take about 2 bytes a row.
+        /// Size of the RocksDB block cache. It also holds indexes and key filters, which take about 2 bytes per row.
         block_cache_bytes: usize = kalam_store::StoreOptions::default().block_cache_bytes,
-        /// Rows kept in memory before they are written to a file.
+        /// Size of the buffer that holds rows in memory before RocksDB writes them to a file.
         write_buffer_bytes: usize = kalam_store::StoreOptions::default().write_buffer_bytes,
-        /// Cache of blocks and footers of segments.
+        /// Size of the cache for segment blocks and footers.
         segment_cache_bytes: usize = kalam_segment::FileOptions::default().cache_bytes,
-        /// How long the file of a segment stays after it was replaced or its table dropped. A backup of `db` that is
-        /// younger than this finds the files that it lists.
+        /// How long a segment file is kept after it is replaced or its table is dropped. A backup of `db` that is
+        /// younger than this can still find all the files that it refers to.
         keep_replaced_hours: u32 = kalam_engine::EngineOptions::default().keep_replaced_hours,
-        /// How long a request to a bucket may take with its retries, plus a second for each 256 KB.
+        /// Time limit for a request to a bucket, including retries. One second is added per 256 KB.
         bucket_timeout_ms: u64 = kalam_segment::FileOptions::default().bucket_timeout_ms,
-        /// Whether a storage without CREDENTIALS reaches its bucket with the machine's own role.
+        /// Whether a storage without CREDENTIALS may access its bucket with the machine's own cloud role.
         machine_credentials: bool = false,
-        /// Encrypts the credentials of storages, at least 32 bytes. Without it a random one is made and kept in
-        /// `storage-key` in the data folder.
+        /// Key that encrypts storage credentials; at least 32 bytes. If unset, a random key is generated and stored in
+        /// `storage-key` in the data directory.
         key: Option<Secret> = None,
     }
-    /// How long things are kept that nobody deletes.
+    /// Retention periods of data that the server deletes automatically.
     retention: RetentionConfig {
-        /// Answers of writes with a `request_id`, for clients that ask again.
+        /// How long the result of a write with a `request_id` is kept, so that retries are idempotent.
         request_hours: u32 = kalam_engine::EngineOptions::default().request_retention_hours,
-        /// `system.audit_log`.
+        /// How long entries of `system.audit_log` are kept.
         audit_days: u32 = kalam_engine::EngineOptions::default().audit_retention_days,
-        /// Rows of a dropped user, who can be restored for so long.
+        /// How long a dropped user's rows are kept. The user can be restored during this period.
         user_days: u32 = kalam_engine::EngineOptions::default().user_retention_days,
     }
-    /// The log, which goes to standard error and never holds literals of statements, tokens or passwords.
+    /// Logging. The log goes to standard error and never contains SQL literals, tokens or passwords.
     log: LogConfig {
-        /// `error`, `warn`, `info`, `debug` or `trace`.
+        /// The lowest level that is logged: `error`, `warn`, `info`, `debug` or `trace`.
         level: LogLevel = LogLevel::Info,
-        /// `text` for people or `json` for machines.
+        /// `text` for human-readable lines, or `json` for structured logs.
         format: LogFormat = LogFormat::Text,
     }
-    /// The account that exists from the first start on.
+    /// The `root` account, which is created at the first start.
     root: RootConfig {
-        /// First password of `root`. Read at the first start only; without it a random one is made, shown once and
-        /// kept in `root-credential` in the data folder.
+        /// Initial password of `root`, read only at the first start. If unset, a random password is generated, printed
+        /// once and stored in `root-credential` in the data directory.
         password: Option<Secret> = None,
     }
-    /// Tokens.
+    /// The access and refresh tokens that the server issues.
     jwt: JwtConfig {
-        /// Signs the tokens, at least 32 bytes. Without it a random one is made and kept in `jwt-secret` in the data
-        /// folder.
+        /// Secret that signs tokens; at least 32 bytes. If unset, a random secret is generated and stored in
+        /// `jwt-secret` in the data directory.
         secret: Option<Secret> = None,
-        /// How long an access token is valid.
+        /// Lifetime of an access token.
         access_seconds: u64 = 3_600,
-        /// How long a session lasts that is not refreshed.
+        /// Lifetime of a session that is not refreshed.
         refresh_seconds: u64 = 604_800,
     }
-    /// Users who sign in with the token of an OpenID Connect provider.
+    /// Sign-in with tokens from OpenID Connect providers.
     oidc: OidcConfig {
-        /// Each with `issuer` and `audience`, and the optional fields that are described in
-        /// [sign-in](authentication.md#oidc-providers). In the environment a JSON array.
+        /// The trusted providers. Each has an `issuer`, an `audience` and the optional fields described in
+        /// [authentication](authentication.md#oidc-providers). In the environment variable, use a JSON array.
         providers: ProviderList = ProviderList::default(),
-        /// How often the keys of a provider are fetched. A key that it has withdrawn holds until then.
+        /// How often a provider's signing keys are fetched. A key that the provider has withdrawn stays valid until the
+        /// next fetch.
         keys_seconds: u64 = 600,
-        /// The least time between two fetches from one provider, after a failure and for tokens of an unknown key.
+        /// Minimum time between two fetches from one provider. It applies after a failure and to tokens signed with an
+        /// unknown key.
         refetch_ms: u64 = 5_000,
-        /// How long a fetch may take.
+        /// Time limit for fetching a provider's keys.
         timeout_ms: u64 = 5_000,
     }
-    /// Browsers.
+    /// Cross-origin access from browsers.
     security: SecurityConfig {
-        /// Origins of pages that may send requests, such as `https://app.example.com`, or `http://localhost:*` for
-        /// every port. While the server listens on a loopback address, pages of every loopback host may too.
+        /// Origins of web apps that may send requests, such as `https://app.example.com`, or `http://localhost:*` for
+        /// any port. While the server listens on a loopback address, all loopback origins are allowed too.
         allowed_origins: Origins = Origins::default(),
     }
     /// Live queries and statements over `/v1/ws`.
     websocket: WebsocketConfig {
-        /// How long a client may take to authenticate.
+        /// Time limit for a client to authenticate after it connects.
         auth_timeout_ms: u64 = kalam_engine::live::ConnOptions::default().auth_timeout_ms,
-        /// Bytes of a message of a client.
+        /// Maximum size of a client message.
         message_bytes_max: usize = 1_048_576,
-        /// Bytes of a message of a client that has not authenticated.
+        /// Maximum size of a client message before authentication.
         unauthenticated_bytes_max: usize = 16_384,
-        /// Subscriptions of one socket.
+        /// Maximum number of subscriptions per socket.
         subscriptions_max: usize = kalam_engine::live::ConnOptions::default().subscriptions_max,
-        /// Messages a second from one socket; 0 means no limit. Off while the server listens on a loopback address.
+        /// Maximum messages per second from one socket; 0 means no limit. Not enforced while the server listens on a
+        /// loopback address.
         messages_per_second: u32 = 1_000,
-        /// A client that was not heard for so long is pinged.
+        /// How long a client can be silent before the server pings it.
         ping_after_ms: u64 = kalam_engine::live::ConnOptions::default().ping_after_ms,
-        /// A client that is not heard for so long after a ping is gone.
+        /// How long a client can stay silent after a ping before the server closes the socket.
         ping_timeout_ms: u64 = kalam_engine::live::ConnOptions::default().ping_timeout_ms,
-        /// How long a load waits for the client to ask for its next batch. After that it gives back what it holds and
-        /// reads it anew when the client asks.
+        /// How long an initial snapshot waits for the client to request the next batch. After that, the server releases
+        /// the snapshot's resources and reads the rows again when the request arrives.
         load_timeout_ms: u64 = kalam_engine::live::ConnOptions::default().load_timeout_ms,
     }
-    /// Limits of a request. One that is exceeded is an error; nothing is cut.
+    /// Request limits. Exceeding a limit is an error; results are never truncated.
     limits: LimitsConfig {
-        /// Bytes of a request body.
+        /// Maximum size of a request body.
         body_bytes_max: usize = 10 * 1024 * 1024,
-        /// Bytes of the SQL text of a request.
+        /// Maximum size of a request's SQL text.
         sql_bytes_max: usize = kalam_query::Limits::default().sql_bytes_max,
-        /// Bytes that one statement may write.
+        /// Maximum number of bytes that one statement can write.
         command_bytes_max: usize = kalam_query::Limits::default().command_bytes_max,
-        /// How long a statement may take.
+        /// Time limit for a statement.
         statement_timeout_ms: u64 = kalam_query::Limits::default().statement_timeout_ms,
-        /// Rows of a result.
+        /// Maximum number of rows in a result.
         result_rows_max: u64 = kalam_query::Limits::default().result_rows_max,
-        /// Bytes of the results of a request, together.
+        /// Maximum total size of a request's results.
         result_bytes_max: u64 = kalam_query::Limits::default().result_bytes_max,
-        /// Memory of the queries that run at the same time, together.
+        /// Total memory for all concurrently running queries.
         query_memory_bytes: u64 = kalam_query::Limits::default().query_memory_bytes,
-        /// Memory of the answers that clients have not read yet, together.
+        /// Total memory for responses that clients have not read yet.
         unsent_answers_bytes: u64 = kalam_query::Limits::default().unsent_answers_bytes,
-        /// Memory of parsed statements that are kept for their next use.
+        /// Size of the cache of parsed statements.
         statement_cache_bytes: u64 = kalam_query::Limits::default().statement_cache_bytes,
-        /// Memory of query plans that are kept for their next use.
+        /// Size of the cache of query plans.
         plan_cache_bytes: u64 = kalam_query::Limits::default().plan_cache_bytes,
-        /// Rows that a plain query may read before it is left to the planner; 0 leaves all but reads by key to it.
+        /// Maximum number of rows that a simple query reads on the fast path before it falls back to the query planner.
+        /// With 0, everything except primary key lookups uses the planner.
         direct_rows_max: usize = kalam_query::Limits::default().direct_rows_max,
-        /// Statements a second of one user; 0 means no limit. Off while the server listens on a loopback address.
+        /// Maximum statements per second per user; 0 means no limit. Not enforced while the server listens on a
+        /// loopback address.
         statements_per_second: u32 = 10_000,
     }
-    /// `/metrics`.
+    /// The Prometheus endpoint, `/metrics`.
     metrics: MetricsConfig {
-        /// Bearer token that reads `/metrics`; an access token of a dba or of the system role does too. Without this
-        /// setting, anybody reads it while the server listens on a loopback address.
+        /// Bearer token for reading `/metrics`. An access token with the role `dba` or `system` also works. If unset,
+        /// anyone can read the metrics while the server listens on a loopback address.
         token: Option<Secret> = None,
     }
 }
 
 impl Config {
-    /// The address as the listener takes it: an IPv6 address gets its brackets.
+    /// Returns the `host:port` to bind to, with an IPv6 address in brackets.
     #[must_use]
     pub fn listen_address(&self) -> String {
         let ServerConfig { host, port, .. } = &self.server;
@@ -296,7 +302,7 @@ impl Config {
         }
     }
 
-    /// Refuses values that are well formed but make no sense.
+    /// Rejects values that parse but are out of range or inconsistent.
     pub fn check(&self) -> Result<(), ConfigError> {
         refuse(
             self.server.host.is_empty(),
@@ -366,7 +372,7 @@ impl Config {
             refuse(
                 secret.as_ref().is_some_and(Secret::is_hidden),
                 path,
-                "`***` is only how it is printed",
+                "`***` is the placeholder that `--print-config` shows, not a secret",
             )?;
         }
         let short = |secret: &Secret| secret.expose().len() < SECRET_BYTES_MIN;
@@ -377,7 +383,7 @@ impl Config {
             refuse(
                 secret.as_ref().is_some_and(short),
                 path,
-                "must have at least 32 bytes",
+                "must be at least 32 bytes long",
             )?;
         }
         Ok(())
@@ -405,7 +411,7 @@ impl Config {
     }
 
     fn check_websocket(&self) -> Result<(), ConfigError> {
-        /// An `authenticate` message with a token has about 700.
+        /// An `authenticate` message with a token takes about 700 bytes.
         const BYTES_MIN: usize = 4_096;
         let settings = &self.websocket;
         for (milliseconds, path) in [

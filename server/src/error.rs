@@ -1,9 +1,9 @@
-//! Why a server does not start.
+//! Startup errors.
 
 use std::io;
 use std::path::PathBuf;
 
-/// Every way in which a start fails.
+/// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -14,39 +14,40 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("cannot use the data folder {}: {source}", path.display())]
+    #[error("cannot use the data directory {}: {source}", path.display())]
     DataFolder {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The message names the folder: in use, of a newer version, unreadable.
+    /// The store could not be opened. The message names the directory, which may be in use, unreadable or from a newer
+    /// version.
     #[error("{source}{}", cause(source))]
     Store {
         #[source]
         source: kalam_store::Error,
     },
-    #[error("the engine did not start: {0}")]
+    #[error("the engine failed to start: {0}")]
     Engine(#[source] kalam_engine::Error),
-    #[error("the first password of root is not accepted: {0}")]
+    #[error("the initial root password was rejected: {0}")]
     RootPassword(#[source] kalam_engine::Error),
-    #[error("the file {} cannot be used: {source}", path.display())]
+    #[error("cannot use the file {}: {source}", path.display())]
     SecretFile {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("the file {} holds no secret of at least 32 bytes: remove it to have a new one made", path.display())]
+    #[error("the file {} does not contain a secret of at least 32 bytes: remove it to generate a new one", path.display())]
     SecretTooShort { path: PathBuf },
-    #[error("there is no HTTP client for OIDC providers: {0}")]
+    #[error("cannot create the HTTP client for OIDC providers: {0}")]
     ProviderClient(#[source] reqwest_of_object_store::Error),
-    #[error("no random numbers from the system")]
+    #[error("cannot get random numbers from the operating system")]
     Random,
-    #[error("a thread could not be started: {0}")]
+    #[error("cannot start a thread: {0}")]
     Thread(#[source] io::Error),
 }
 
-/// What lies below an error of the store, which does not say it itself.
+/// Formats the underlying cause of a store error, which the error's own message omits.
 fn cause(error: &kalam_store::Error) -> String {
     std::error::Error::source(error).map_or_else(String::new, |cause| format!(": {cause}"))
 }

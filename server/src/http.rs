@@ -1,4 +1,4 @@
-//! The routes: one router, from which the OpenAPI description follows, and one [`middleware`] that every request passes.
+//! The HTTP API: builds the router, derives the OpenAPI document from it and wraps every route in the [`middleware`].
 
 mod accept;
 pub(crate) mod auth;
@@ -44,18 +44,19 @@ pub(crate) use sql_fast_path::Front;
 
 pub(crate) use body::BodyLimits;
 
-/// Body of an auth request: anybody may send one. As much as a socket takes before it has authenticated.
+/// Maximum body size on the auth routes, which need no authentication. It matches the default message limit of an
+/// unauthenticated WebSocket.
 const AUTH_BODY_BYTES_MAX: usize = 16 * 1024;
 
-/// Whether only this machine reaches the server. A property of the address that it listens on and of a proxy before it,
-/// not of a client.
+/// Whether the server is reachable only from this machine. It depends on the listen address and on
+/// `server.behind_proxy`, not on the individual client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
     Loopback,
     Network,
 }
 
-/// What the routes work with.
+/// The components that the routes depend on.
 pub(crate) struct Parts {
     pub engine: Arc<Engine>,
     pub executor: Executor,
@@ -66,7 +67,7 @@ pub(crate) struct Parts {
     pub reach: Reach,
 }
 
-/// All routes. `extra` is served beside them, behind the same edge.
+/// Builds the dispatcher for all routes. The routes in `extra` are served too, behind the same middleware.
 pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
     let description = Arc::new(OnceLock::new());
     let sql = sql::SqlState {
@@ -80,7 +81,7 @@ pub(crate) fn front(parts: Parts, config: &Config, extra: Router) -> Front {
     };
     let (routes, api) = documented(&parts, &sql, config, &description).split_for_parts();
     let described = description.set(api).is_ok();
-    debug_assert!(described, "the cell was made above");
+    debug_assert!(described, "the cell was created above");
     let edge = Arc::new(middleware::Edge::new(
         Arc::clone(&parts.metrics),
         parts.lifecycle,
@@ -111,6 +112,7 @@ fn body_limits(config: &Config) -> BodyLimits {
     }
 }
 
+/// Builds the routes that appear in the OpenAPI document.
 fn documented(
     parts: &Parts,
     sql: &sql::SqlState,
@@ -205,7 +207,7 @@ async fn no_route(request: Request) -> Response {
 
 async fn wrong_method(request: Request) -> Response {
     let path = request.uri().path();
-    let message = format!("`{path}` does not answer {}", request.method());
+    let message = format!("`{path}` does not support the method {}", request.method());
     let mut response =
         Failure::from(ServerError::new(ErrorCode::InvalidInput, message)).answer_at(path);
     *response.status_mut() = axum::http::StatusCode::METHOD_NOT_ALLOWED;

@@ -1,4 +1,4 @@
-//! A KalamDB server: configuration, authentication, HTTP and the wiring of the parts below.
+//! The KalamDB server: configuration, authentication, HTTP and WebSocket, and the wiring of the lower-level crates.
 
 pub mod args;
 mod auth;

@@ -1,5 +1,7 @@
-//! Tells the shell of the same person that a server runs here: one file in the user's configuration folder, readable by
-//! its owner only, for as long as the server runs. It says where the server is, and nothing that is secret.
+//! Lets the `kalam` CLI discover servers that the same OS user runs on this machine.
+//!
+//! While the server runs, it keeps one file in the user's configuration directory. The file is readable only by its
+//! owner. It contains the server's location and no secrets.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -10,12 +12,13 @@ use serde::Serialize;
 
 const FOLDER: &str = "kalamdb/servers";
 
-/// Removes the file when it is dropped.
+/// A guard that removes the discovery file when it is dropped.
 #[derive(Debug)]
 pub struct Announcement {
     path: PathBuf,
 }
 
+/// The JSON contents of the discovery file.
 #[derive(Serialize)]
 struct Contents<'a> {
     url: String,
@@ -25,7 +28,7 @@ struct Contents<'a> {
 }
 
 impl Announcement {
-    /// Writes the file. None, with a warning in the log, where that is not possible: the server runs without it.
+    /// Writes the discovery file. On failure, logs a warning and returns `None`; the server runs without the file.
     #[must_use]
     pub fn publish(address: SocketAddr, data_dir: &Path) -> Option<Self> {
         let folder = configuration_folder()?.join(FOLDER);
@@ -33,7 +36,7 @@ impl Announcement {
         match write(&folder, &path, address, data_dir) {
             Ok(()) => Some(Self { path }),
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "the shell will not find this server by itself");
+                tracing::warn!(path = %path.display(), %error, "failed to write the discovery file: the CLI will not find this server automatically");
                 None
             }
         }
@@ -42,12 +45,12 @@ impl Announcement {
 
 impl Drop for Announcement {
     fn drop(&mut self) {
-        // One that stays names a process that does not run.
+        // A failure is harmless: a leftover file names a process that is no longer running.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// `$XDG_CONFIG_HOME`, or `.config` in the home.
+/// Returns `$XDG_CONFIG_HOME`, or `$HOME/.config`.
 fn configuration_folder() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);
     let variable = |name| std::env::var_os(name).map(PathBuf::from).and_then(absolute);
@@ -74,7 +77,7 @@ fn write(folder: &Path, path: &Path, address: SocketAddr, data_dir: &Path) -> io
     std::fs::rename(&beside, path)
 }
 
-/// Where this machine reaches a server that listens on all its addresses.
+/// Replaces a wildcard listen address with the loopback address, which local clients can connect to.
 fn reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {

@@ -1,5 +1,5 @@
-//! The log, on standard error. What is logged anywhere names things and counts them; it never holds a literal of a
-//! statement, a token or a password.
+//! Sets up logging to standard error. Log lines throughout the server contain names and counts, but never SQL literals,
+//! tokens or passwords.
 
 use std::fmt::{Debug, Write as _};
 use std::io;
@@ -17,10 +17,10 @@ use tracing_subscriber::{Layer, fmt};
 
 use crate::config::{LogConfig, LogFormat, LogLevel};
 
-/// What `system.server_logs` shows. Like the log, it belongs to the process.
+/// The recent log lines that `system.server_logs` shows. Like the logger, the buffer is process-wide.
 pub(crate) static RECENT: LazyLock<Recent<LogLine>> = LazyLock::new(Recent::default);
 
-/// Sends the log to standard error from now on. Once in a process.
+/// Installs the logger and the panic hook. Must be called only once per process.
 pub fn start(config: &LogConfig) {
     let level = match config.level {
         LogLevel::Error => LevelFilter::ERROR,
@@ -29,7 +29,7 @@ pub fn start(config: &LogConfig) {
         LogLevel::Debug => LevelFilter::DEBUG,
         LogLevel::Trace => LevelFilter::TRACE,
     };
-    // Other crates log what passes through them, which may be statements: they are held to warnings.
+    // Dependencies are limited to warnings, because their lower levels may log the text of statements.
     let targets = Targets::new()
         .with_default(level.min(LevelFilter::WARN))
         .with_targets(OURS.map(|ours| (ours, level)));
@@ -51,7 +51,7 @@ pub fn start(config: &LogConfig) {
     std::panic::set_hook(Box::new(log_panic));
 }
 
-/// Puts each line into [`RECENT`].
+/// A tracing layer that copies each line into [`RECENT`].
 struct Keep;
 
 impl<S: Subscriber> Layer<S> for Keep {
@@ -75,7 +75,7 @@ impl<S: Subscriber> Layer<S> for Keep {
     }
 }
 
-/// Targets of this workspace.
+/// The log targets of this workspace's crates.
 const OURS: [&str; 7] = [
     "kalam_link_core",
     "kalam_model",
@@ -86,13 +86,14 @@ const OURS: [&str; 7] = [
     "kalam_server",
 ];
 
-/// Where, and what the source says: a formatted message may hold values of rows.
+/// Logs a panic's location. Its message is logged only if it is a string literal, because a formatted message may
+/// contain row data.
 fn log_panic(panic: &PanicHookInfo<'_>) {
     let message = panic
         .payload()
         .downcast_ref::<&'static str>()
         .copied()
-        .unwrap_or("a message that is not shown");
+        .unwrap_or("(message redacted)");
     let location = panic
         .location()
         .map(ToString::to_string)

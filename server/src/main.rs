@@ -1,4 +1,4 @@
-//! The program `kalamdb-server`.
+//! The `kalamdb-server` binary.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -14,7 +14,8 @@ use kalam_server::{Announcement, Error, Node, logging};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Deeply nested statements are parsed and planned on these threads. Memory that is not touched costs nothing.
+/// The stack size of the runtime's threads, which parse and plan deeply nested statements. Untouched stack pages use no
+/// memory.
 const STACK_BYTES: usize = 8 << 20;
 
 fn main() -> ExitCode {
@@ -27,43 +28,45 @@ fn main() -> ExitCode {
     }
 }
 
-/// Huge pages would make the allocator's first few pages cost 2 MiB each: an idle server takes 13 MiB less without.
+/// Disables transparent huge pages. With them, each of the allocator's first few pages costs 2 MiB, which adds 13 MiB
+/// to an idle server.
 #[cfg(target_os = "linux")]
 extern "C" fn use_small_pages() {
-    // SAFETY: the call sets a flag of this process and touches no memory. If it fails, memory is used less sparingly.
+    // SAFETY: the call only sets a process flag and accesses no memory. If it fails, the process merely uses more
+    // memory.
     unsafe {
         libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0);
     }
 }
 
-// SAFETY: the section holds functions that run before `main`, in order of the number; this one needs nothing of the
-// runtime. It comes first because what runs next takes memory already.
+// SAFETY: functions in this section run before `main`, ordered by the numeric suffix, and this one does not need the
+// Rust runtime. It must run first, because later initializers already allocate.
 #[cfg(target_os = "linux")]
 #[used]
 #[unsafe(link_section = ".init_array.00001")]
 static BEFORE_ALL: extern "C" fn() = use_small_pages;
 
-/// Milliseconds after which the allocator gives free memory back to the system. With its own second, a burst of many
+/// The delay after which the allocator returns free memory to the OS. With the default of one second, a burst of
 /// connections is spread over twice as many pages.
 const FREE_MEMORY_KEPT_MS: std::ffi::c_long = 10;
 
-/// `mi_option_purge_delay` of mimalloc.h, which the bindings do not name.
+/// `mi_option_purge_delay` from mimalloc.h, which the bindings do not export.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
-/// How often memory that is free is given back. The allocator does so itself while there is something to do; after a
-/// burst it would wait for the next one.
+/// How often free memory is returned to the OS. The allocator only does this while it is active, so after a burst it
+/// would keep the memory until the next one.
 const MEMORY_RETURNED_EVERY: Duration = Duration::from_secs(2);
 
-/// Gives free memory back to the system; `all` does not wait until it has been free for a while.
+/// Returns free memory to the OS. With `all`, this includes memory that was freed only recently.
 fn return_memory(all: bool) {
-    // SAFETY: the call may be made at any time, and frees nothing that is in use.
+    // SAFETY: the function may be called at any time and never frees memory that is in use.
     unsafe {
         libmimalloc_sys::mi_collect(all);
     }
 }
 
 async fn keep_returning_memory() {
-    // SAFETY: the call sets a number that the allocator reads whenever memory becomes free.
+    // SAFETY: the call only sets an option that the allocator reads when memory is freed.
     unsafe {
         libmimalloc_sys::mi_option_set_default(PURGE_DELAY, FREE_MEMORY_KEPT_MS);
     }
@@ -88,7 +91,7 @@ fn run(args: &Args) -> Result<(), Error> {
     if args.check_config {
         for name in unknown {
             say(&format!(
-                "the variable {name} of the environment is no setting"
+                "the environment variable {name} is not a known setting"
             ));
         }
         say("the configuration is valid");
@@ -96,7 +99,7 @@ fn run(args: &Args) -> Result<(), Error> {
     }
     logging::start(&config.log);
     for name in unknown {
-        tracing::warn!(name, "this variable of the environment is no setting");
+        tracing::warn!(name, "this environment variable is not a known setting");
     }
     if args.recover {
         kalam_server::recover(&config)?;
@@ -117,12 +120,12 @@ fn run(args: &Args) -> Result<(), Error> {
 async fn serve(config: Config) -> Result<(), Error> {
     let data_dir = config.data.dir.clone();
     let mut node = Node::start(config).await?;
-    // Before anybody is told that the server runs, and may stop it.
+    // Install the handlers before announcing readiness, because a supervisor may send a signal right away.
     let mut signals = Signals::catch().map_err(Error::Thread)?;
     let _announcement = Announcement::publish(node.address(), &data_dir);
     if let Some(first) = node.take_first_password() {
         say(&format!(
-            "root's password, shown this once and kept in {}: {}",
+            "root's password, shown only once and stored in {}: {}",
             first.path.display(),
             first.password
         ));
@@ -136,26 +139,26 @@ async fn serve(config: Config) -> Result<(), Error> {
         "The Admin UI is at {}",
         ui_address(node.address())
     ));
-    // Hashing root's password took 19 MiB.
+    // Release the 19 MiB that hashing root's password used.
     return_memory(true);
     tokio::spawn(keep_returning_memory());
     signals.wait().await;
     tracing::info!("stopping");
     tokio::select! {
         () = node.stop() => tracing::info!("stopped"),
-        // Whoever asks twice does not want to wait; what was acknowledged is durable anyway.
+        // A second signal skips the graceful shutdown. Acknowledged writes are already durable.
         () = signals.wait() => tracing::warn!("stopped without waiting"),
     }
     Ok(())
 }
 
-/// A line on standard output. Nobody needs to listen.
+/// Prints a line to standard output, ignoring errors such as a closed pipe.
 fn say(line: &str) {
     let mut output = std::io::stdout().lock();
     let _ = writeln!(output, "{line}").and_then(|()| output.flush());
 }
 
-/// Browsers do not open `0.0.0.0`.
+/// Returns the URL of the Admin UI. A wildcard address becomes `localhost`, because browsers do not open `0.0.0.0`.
 fn ui_address(address: SocketAddr) -> String {
     if address.ip().is_unspecified() {
         format!("http://localhost:{}/ui", address.port())

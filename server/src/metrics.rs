@@ -1,6 +1,7 @@
-//! What the server counts, for `/metrics`. Every handle is made at the start, so that counting is an addition.
+//! The Prometheus metrics behind `/metrics`. All handles are registered at startup, so recording a value is just an
+//! addition.
 //!
-//! The recorder belongs to one node, not to the process: several nodes in one process count apart.
+//! The recorder belongs to a node rather than the process, so several nodes in one process have separate metrics.
 
 mod sampler;
 
@@ -19,15 +20,15 @@ use parking_lot::Mutex;
 
 pub(crate) use sampler::Sampler;
 
-/// An hour: longer requests count as that long.
+/// One hour. Longer requests are recorded as one hour.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 
-/// Seconds; from a point read to the statement timeout.
+/// Histogram buckets in seconds, from a primary key lookup up to the statement timeout.
 const SECONDS_BUCKETS: [f64; 14] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0,
 ];
 
-/// The routes with counters of their own; every other path counts as `none`.
+/// The values of the `route` label. A request that matches no route is counted as `none`.
 const ROUTES: [&str; 20] = [
     "/livez",
     "/readyz",
@@ -48,26 +49,27 @@ const ROUTES: [&str; 20] = [
     "/v1/api/topics/ack",
     "/v1/ws",
     "none",
-    // The Admin UI, and what tests add.
+    // The Admin UI, and routes added by tests.
     "other",
 ];
 
-/// Classes of HTTP status.
+/// The HTTP status classes.
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// The counters of a node.
+/// The metrics of one node.
 pub(crate) struct Metrics {
     recorder: PrometheusRecorder,
     handle: PrometheusHandle,
     started: Instant,
     counters: Counters,
-    /// Of the SQL requests since the last sample.
+    /// The latencies of the SQL requests since the last sample.
     latencies_us: Mutex<hdrhistogram::Histogram<u32>>,
 }
 
+/// The pre-registered metric handles.
 struct Counters {
     routes: HashMap<&'static str, Route>,
-    /// By the position of the code in [`ErrorCode::ALL`].
+    /// One counter per error code, indexed by its position in [`ErrorCode::ALL`].
     statements_failed: Vec<Counter>,
     statements_done: Counter,
     statements_cancelled: Counter,
@@ -84,13 +86,14 @@ struct Counters {
     panics: Counter,
 }
 
+/// The metrics of one HTTP route.
 struct Route {
     statuses: [Counter; CLASSES.len()],
     seconds: Histogram,
 }
 
 impl Counters {
-    /// To be called with a recorder in scope.
+    /// Registers the metrics. A recorder must be in scope.
     fn new() -> Self {
         let failed =
             |code: &ErrorCode| counter!("kalamdb_statements_total", "code" => code.as_str());
@@ -143,12 +146,12 @@ impl Metrics {
             counters,
             latencies_us: Mutex::new(
                 hdrhistogram::Histogram::new_with_max(LATENCY_US_MAX, 2)
-                    .expect("the bounds are sound"),
+                    .expect("the bounds are valid"),
             ),
         }
     }
 
-    /// A request was answered.
+    /// Records a completed HTTP request.
     pub(crate) fn request(&self, route: &str, status: u16, took: Duration) {
         let Some(route) = self
             .counters
@@ -167,7 +170,7 @@ impl Metrics {
         route.seconds.record(took);
     }
 
-    /// A request that was answered with this error before any statement ran, or a statement that failed.
+    /// Counts a failed statement, or a request that was rejected before any statement ran.
     pub(crate) fn statement_failed(&self, code: ErrorCode) {
         if let Some(counter) = self.counters.statements_failed.get(code as usize) {
             counter.increment(1);
@@ -178,7 +181,7 @@ impl Metrics {
         self.counters.statements_done.increment(statements as u64);
     }
 
-    /// A streamed result ended with an error after its beginning was sent.
+    /// Counts a streamed result that failed after its first bytes were sent.
     pub(crate) fn stream_broke(&self, code: ErrorCode) {
         self.counters.streams_broken.increment(1);
         self.statement_failed(code);
@@ -217,18 +220,18 @@ impl Metrics {
         self.counters.panics.increment(1);
     }
 
-    /// Sorts what the histograms have gathered into their buckets. Without it they grow.
+    /// Drains the histograms' raw samples into their buckets. Without this, the samples would accumulate without bound.
     pub(crate) fn tidy(&self) {
         self.handle.run_upkeep();
     }
 
-    /// The text of `/metrics`.
+    /// Renders the body of `/metrics`.
     pub(crate) fn render(&self, engine: &Engine) -> String {
         with_local_recorder(&self.recorder, || self.measure(engine));
         self.handle.render()
     }
 
-    /// What is looked up when somebody asks.
+    /// Updates the gauges that are read at scrape time.
     fn measure(&self, engine: &Engine) {
         let store = engine.store().statistics();
         let set = |name: &'static str, value: u64| gauge!(name).set(value as f64);
@@ -261,7 +264,8 @@ impl Metrics {
     }
 }
 
-/// A request to `/v1/api/sql` while it runs.
+/// A guard that tracks one running SQL request. Dropping it records the latency, and counts a cancellation unless
+/// `finish` was called.
 pub(crate) struct RunningSql {
     metrics: Arc<Metrics>,
     started: Instant,
@@ -280,12 +284,12 @@ impl RunningSql {
         }
     }
 
-    /// The request was answered to its end: it does not count as cancelled.
+    /// Marks the request as completed, so that it is not counted as cancelled.
     pub(crate) fn end(&mut self) {
         self.ended = true;
     }
 
-    /// The request has waited because it was told to: it does not count as slow.
+    /// Excludes the request from the latency metrics, because it waited on purpose, as a long poll does.
     pub(crate) fn leave_untimed(&mut self) {
         self.is_timed = false;
     }
@@ -314,28 +318,28 @@ impl Drop for RunningSql {
     }
 }
 
-/// Help texts.
+/// Registers the help texts.
 fn describe() {
     describe_counter!(
         "kalamdb_http_requests_total",
-        "HTTP requests by route and class of status"
+        "HTTP requests by route and status class"
     );
     describe_histogram!(
         "kalamdb_http_request_seconds",
-        "Time until an answer began, by route"
+        "Time until the response started, by route"
     );
     describe_counter!(
         "kalamdb_statements_total",
-        "Statements and refused requests by code, OK for success"
+        "Statements and rejected requests by error code, or OK on success"
     );
     describe_counter!(
         "kalamdb_sql_cancelled_total",
-        "SQL requests whose client went away"
+        "SQL requests cancelled because the client disconnected"
     );
-    describe_gauge!("kalamdb_sql_running", "SQL requests that run");
+    describe_gauge!("kalamdb_sql_running", "SQL requests in flight");
     describe_histogram!(
         "kalamdb_sql_seconds",
-        "Time of SQL requests, streams to their end"
+        "Duration of SQL requests, including streaming of the result"
     );
     describe_counter!(
         "kalamdb_streams_broken_total",
@@ -343,20 +347,26 @@ fn describe() {
     );
     describe_counter!("kalamdb_logins_total", "Logins by result");
     describe_gauge!("kalamdb_connections", "Open connections");
-    describe_counter!("kalamdb_connections_total", "Connections since the start");
+    describe_counter!(
+        "kalamdb_connections_total",
+        "Connections accepted since startup"
+    );
     describe_gauge!("kalamdb_sockets", "Open WebSockets");
-    describe_gauge!("kalamdb_subscriptions", "Subscriptions of all WebSockets");
+    describe_gauge!(
+        "kalamdb_subscriptions",
+        "Active subscriptions across all WebSockets"
+    );
     describe_counter!(
         "kalamdb_socket_messages_total",
-        "Messages over WebSockets by direction"
+        "WebSocket messages by direction"
     );
     describe_counter!(
         "kalamdb_socket_sent_bytes_total",
-        "Bytes that were sent over WebSockets"
+        "Bytes sent over WebSockets"
     );
     describe_counter!(
         "kalamdb_panics_total",
-        "Requests that ended in a defect of the server"
+        "Requests that failed because of a panic in the server"
     );
     describe_gauge!(
         "kalamdb_accepting_writes",
@@ -364,7 +374,7 @@ fn describe() {
     );
 }
 
-/// Memory of the process that is in RAM.
+/// Returns the resident set size of the process.
 #[cfg(target_os = "linux")]
 fn resident_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;

@@ -1,4 +1,4 @@
-//! A running server: the only place that knows every part and wires them.
+//! Starts and stops a server. This is the only module that knows every component and wires them together.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -28,19 +28,19 @@ use crate::metrics::{Metrics, Sampler};
 use crate::secrets;
 use crate::shutdown::Lifecycle;
 
-/// Where the database is inside the data folder.
+/// The subdirectory of the data directory that holds RocksDB.
 const DATABASE_FOLDER: &str = "db";
 
-/// Where the storage `local` is.
+/// The subdirectory of the data directory that holds the `local` storage.
 const STORAGE_FOLDER: &str = "storage";
 
-/// How often caches and counters are tidied, and the load is sampled.
+/// How often caches and histograms are cleaned up and the load is sampled.
 const TIDY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often it is written when accounts were used last: this much of it a crash may lose.
+/// How often the accounts' `last_seen` times are persisted. A crash can lose the updates of one interval.
 const LAST_SEEN_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
-/// A running server. [`stop`](Self::stop) it: dropping it leaves its tasks running.
+/// A running server. Call [`stop`](Self::stop) to shut it down; dropping it leaves its tasks running.
 pub struct Node {
     address: SocketAddr,
     first_password: Option<FirstPassword>,
@@ -50,25 +50,25 @@ pub struct Node {
     keeping_keys: JoinHandle<()>,
 }
 
-/// The password of root that the first start made.
+/// The root password that was generated at the first start.
 pub struct FirstPassword {
     pub password: String,
-    /// Where it is kept.
+    /// The file in which the password is stored.
     pub path: PathBuf,
 }
 
 impl Node {
-    /// Opens the data folder and serves requests when it returns.
+    /// Opens the data directory and starts listening. The server is serving requests when this returns.
     pub async fn start(config: Config) -> Result<Self, Error> {
         Self::start_with(config, Router::new()).await
     }
 
-    /// [`start`](Self::start) with routes of the caller beside the server's own, behind the same limits and the same
-    /// net under panics: for tests of that net.
+    /// Starts a server as [`start`](Self::start) does, with extra routes behind the same middleware. Tests use it to
+    /// check panic handling.
     pub async fn start_with(config: Config, extra: Router) -> Result<Self, Error> {
         config.check()?;
         let started_at = Timestamp::now();
-        // First, so that a second server on the same port ends before it touches any data.
+        // Bind first, so that a second server on the same port exits before it touches any data.
         let address = config.listen_address();
         let listen = |source| Error::Listen {
             address: address.clone(),
@@ -152,18 +152,18 @@ impl Node {
         })
     }
 
-    /// Where the server listens.
+    /// Returns the address that the server listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The password of root, if this start made it. Only the first call gives it.
+    /// Returns the root password if this start generated it. Later calls return `None`.
     pub fn take_first_password(&mut self) -> Option<FirstPassword> {
         self.first_password.take()
     }
 
-    /// Lets the requests under way end, then syncs and closes the database.
+    /// Shuts down gracefully: lets requests in flight finish, then syncs and closes the database.
     pub async fn stop(self) {
         self.engine.end_waits_for_messages();
         self.server.stop().await;
@@ -214,7 +214,7 @@ fn open_store(config: &Config) -> Result<Store, Error> {
     }))
 }
 
-/// Makes the data folder, and says where the database and the storage `local` are in it.
+/// Creates the data directory, and returns the paths of the database and of the `local` storage.
 fn folders(config: &Config) -> Result<(PathBuf, PathBuf), Error> {
     let data = &config.data.dir;
     make_folder(data)?;
@@ -233,12 +233,14 @@ fn store_options(config: &Config) -> StoreOptions {
     }
 }
 
-/// Lets a server start whose log is damaged, without what was written after the damage; or whose database is gone, with
-/// what its segments hold. Live queries load anew.
+/// Repairs the data directory so that the server can start.
+///
+/// If the write-ahead log is damaged, the writes after the damage are discarded. If the database is missing, it is
+/// rebuilt from its segments. Live queries resync afterwards.
 ///
 /// # Errors
 ///
-/// As [`Node::start`], of the data folder.
+/// Returns the same data directory errors as [`Node::start`].
 pub fn recover(config: &Config) -> Result<(), Error> {
     let (database, local) = folders(config)?;
     if segments::is_database_lost(&database, &local)? {
@@ -251,16 +253,18 @@ pub fn recover(config: &Config) -> Result<(), Error> {
         tracing::warn!(
             tables,
             rows,
-            "--recover: the database was made from segments; rows that were hot are lost, and accounts are locked"
+            "--recover: the database was rebuilt from segments; rows that were not flushed are lost, and accounts are locked"
         );
     } else {
         drop(Store::recover(&database, &store_options(config))?);
-        tracing::warn!("--recover: if the log was damaged, what followed the damage is given up");
+        tracing::warn!(
+            "--recover: if the write-ahead log was damaged, the writes after the damage were discarded"
+        );
     }
     Ok(())
 }
 
-/// For its owner only: it holds everybody's rows.
+/// Creates a directory that only its owner can access, because it holds every user's rows.
 fn make_folder(path: &Path) -> Result<(), Error> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true);
@@ -272,8 +276,8 @@ fn make_folder(path: &Path) -> Result<(), Error> {
     })
 }
 
-/// Makes root if it is not there. A password that is made here is in its file before the account exists, so that a
-/// crash between the two leaves no account that nobody can use.
+/// Creates the root account if it does not exist. A generated password is written to its file before the account is
+/// created, so that a crash in between cannot leave an account with an unknown password.
 async fn first_start(engine: &Engine, config: &Config) -> Result<Option<FirstPassword>, Error> {
     if engine.users().has_root().map_err(Error::Engine)? {
         return Ok(None);
@@ -324,7 +328,8 @@ fn limits(config: &Config) -> Limits {
     }
 }
 
-/// What `system.settings` shows. Secrets are hidden in the entries already.
+/// Collects the server information that system tables such as `system.settings` show. The entries' secrets are already
+/// redacted.
 fn facts(config: &Config, started_at: Timestamp) -> ServerFacts {
     let row = |entry: crate::config::Entry| SettingRow {
         name: entry.path.to_owned(),
@@ -347,6 +352,7 @@ fn facts(config: &Config, started_at: Timestamp) -> ServerFacts {
     }
 }
 
+/// Runs the periodic housekeeping until the task is aborted.
 async fn tidy(
     mut sampler: Sampler,
     engine: Arc<Engine>,
@@ -373,7 +379,7 @@ async fn tidy(
 
 async fn store_last_seen(engine: &Engine) {
     if let Err(error) = engine.store_last_seen().await {
-        tracing::warn!(%error, "when accounts were used last was not written");
+        tracing::warn!(%error, "failed to store the last-seen times of accounts");
     }
 }
 

@@ -1,9 +1,10 @@
-//! How many files the system lets the process have open, connections among them.
+//! Raises the process's open file limit (`RLIMIT_NOFILE`) and derives the connection limit from it.
 
-/// Files that are no connections: those of the database, most of all.
+/// File descriptors reserved for uses other than connections, mainly database files.
 const RESERVED: u64 = 1_024;
 
-/// Raises the limit of the system as far as it goes. Says how many connections fit into it, `wanted` at most.
+/// Raises the open file limit as far as is needed and allowed. Returns how many connections fit within it, at most
+/// `wanted`.
 pub(crate) fn connections_max(wanted: usize) -> usize {
     let needed = RESERVED.saturating_add(wanted as u64);
     let Some(limit) = raise(needed) else {
@@ -15,26 +16,27 @@ pub(crate) fn connections_max(wanted: usize) -> usize {
             wanted,
             max,
             limit,
-            "the system's limit of open files bounds the connections"
+            "the open file limit reduces the maximum number of connections"
         );
     }
     max
 }
 
-/// Under a limit that is smaller than what is reserved, connections get half of it.
+/// Returns how many connections fit within `limit`. Connections get at least half of it, even if that cuts into the
+/// reserve.
 fn fitting(wanted: usize, limit: u64) -> usize {
     let room = limit.saturating_sub(RESERVED).max(limit / 2);
     wanted.min(usize::try_from(room).unwrap_or(usize::MAX))
 }
 
-/// The limit after it was raised to what is needed, if it could be. None where nobody knows.
+/// Tries to raise the soft limit to `needed` and returns the resulting limit, or `None` if it cannot be read.
 #[cfg(unix)]
 fn raise(needed: u64) -> Option<u64> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,
         rlim_max: 0,
     };
-    // SAFETY: the pointer is to a value of the type that the call fills in.
+    // SAFETY: the pointer refers to a valid `rlimit`, which the call fills in.
     if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } != 0 {
         return None;
     }
@@ -42,10 +44,10 @@ fn raise(needed: u64) -> Option<u64> {
     if before >= needed {
         return Some(before);
     }
-    // macOS has a bound below the hard limit that it reports.
+    // macOS enforces a maximum below the hard limit that it reports, so halve the value until it is accepted.
     limit.rlim_cur = limit.rlim_max.min(needed);
     while limit.rlim_cur > before {
-        // SAFETY: the call reads the value, and changes nothing but a limit of this process.
+        // SAFETY: the call only reads the value and changes a limit of this process.
         if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } == 0 {
             return Some(limit.rlim_cur);
         }

@@ -1,4 +1,4 @@
-//! Files with secrets in the data folder: readable by their owner only, complete or absent.
+//! Secret files in the data directory. They are readable only by their owner and are written atomically.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 use crate::config::Secret;
 use crate::error::Error;
 
-/// Signs the tokens.
+/// The file with the secret that signs tokens.
 pub(crate) const JWT_SECRET: &str = "jwt-secret";
 
-/// Encrypts the credentials of storages.
+/// The file with the key that encrypts storage credentials.
 pub(crate) const STORAGE_KEY: &str = "storage-key";
 
-/// Holds the first password of root.
+/// The file with the initial root password.
 const ROOT_CREDENTIAL: &str = "root-credential";
 
-/// Bytes of a made secret: as many as the hash that signs with it has.
+/// The length of a generated secret, which equals the output size of SHA-256.
 const SECRET_BYTES: usize = 32;
 
-/// Bytes of a made password: 128 bits.
+/// The length of a generated password: 128 bits.
 const PASSWORD_BYTES: usize = 16;
 
-/// The secret that is configured, else that in a file of `folder`, which is made if it is missing.
+/// Returns the configured secret, or else the one in `file`. A missing file is created with a random secret.
 pub(crate) fn secret(
     configured: Option<&Secret>,
     folder: &Path,
@@ -44,7 +44,7 @@ pub(crate) fn secret(
     }
 }
 
-/// Draws a first password for root and keeps it in `folder`.
+/// Generates the initial root password and stores it in `dir`.
 pub(crate) fn draw_root_password(folder: &Path) -> Result<(String, PathBuf), Error> {
     let password = random_hexadecimal::<PASSWORD_BYTES>()?;
     let path = folder.join(ROOT_CREDENTIAL);
@@ -58,7 +58,7 @@ fn random_hexadecimal<const BYTES: usize>() -> Result<String, Error> {
     Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
-/// Written beside, synced and renamed: a crash leaves the old file, the new one, or none.
+/// Writes a temporary file, syncs it and renames it, so that a crash never leaves a partial file.
 fn write_private(path: &Path, text: &str) -> Result<(), Error> {
     let beside = path.with_extension("new");
     let write = || -> io::Result<()> {

@@ -1,19 +1,19 @@
-//! When the server stops, and in which order: no new requests, those under way to their end or the drain timeout, the
-//! connections, then the engine.
+//! Graceful shutdown. The server rejects new requests, waits for those in flight (up to the drain timeout), closes the
+//! connections, and finally closes the engine.
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Stream, future};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-/// The two steps of a stop, as everything that runs sees them. Clones share them.
+/// The shutdown state that all tasks observe. It has two phases: stop, then abort. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lifecycle {
     stopping: CancellationToken,
     aborted: CancellationToken,
 }
 
-/// The steps, as messages.
+/// The start of a shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     Stop,
@@ -21,7 +21,7 @@ pub(crate) enum Signal {
 }
 
 impl Lifecycle {
-    /// New requests are refused from now on.
+    /// Begins the shutdown. New requests are rejected from this point on.
     pub(crate) fn stop(&self) {
         self.stopping.cancel();
     }
@@ -34,8 +34,8 @@ impl Lifecycle {
         self.stopping.cancelled()
     }
 
-    /// Each step once, when it comes. Asking again and again costs next to nothing, while the futures of the single steps
-    /// take locks that everything which waits for them shares.
+    /// Returns a stream that yields each phase once. It is cheap to poll repeatedly, whereas each poll of `stopping` or
+    /// `aborted` takes a lock shared by all waiters.
     pub(crate) fn signals(&self) -> impl Stream<Item = Signal> + Unpin {
         let stopping = self.stopping().map(|()| Signal::Stop);
         let aborted = self.aborted().map(|()| Signal::Abort);
@@ -45,7 +45,7 @@ impl Lifecycle {
         ])
     }
 
-    /// Whatever still runs is dropped.
+    /// Tells everything that is still running to stop immediately.
     pub(crate) fn abort(&self) {
         self.aborted.cancel();
     }
@@ -55,7 +55,7 @@ impl Lifecycle {
     }
 }
 
-/// SIGTERM and SIGINT. From the moment that it is made on, they do not end the process by themselves.
+/// The handlers for SIGTERM and SIGINT. Once they are installed, these signals no longer terminate the process.
 #[derive(Debug)]
 pub struct Signals {
     terminate: unix::Signal,
@@ -70,7 +70,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next of them.
+    /// Waits for the next SIGTERM or SIGINT.
     pub async fn wait(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}

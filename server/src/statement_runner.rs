@@ -1,5 +1,5 @@
-//! Runs the statements of a request, whichever door it came through: within the rate of its user, timed, counted, and
-//! answered in one envelope.
+//! Runs the statements of an HTTP or WebSocket request: applies the rate limit, records metrics and builds the response
+//! envelope.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::auth::rate_limit::RateLimit;
 use crate::http::Failure;
 use crate::metrics::{Metrics, RunningSql};
 
-/// The envelope, with columns and rows as the executor wrote them.
+/// The response envelope, with the columns and rows already encoded by the executor.
 pub(crate) type Answer = SqlResponse<EncodedRows, EncodedColumns>;
 
-/// Cheap to clone.
+/// The executor, wrapped with rate limiting and metrics. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Statements {
     pub executor: Executor,
@@ -24,7 +24,7 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    /// Counts the statements of the request against the limit of their user.
+    /// Charges the request's statements to the caller's rate limit.
     pub(crate) fn check_rate(&self, caller: &Caller, request: &SqlRequest) -> Result<(), Failure> {
         let Some(rate) = &self.rate else {
             return Ok(());
@@ -33,7 +33,7 @@ impl Statements {
         rate.check(&caller.user, u32::try_from(count).unwrap_or(u32::MAX))
     }
 
-    /// Runs a request that is within its limit. Dropping the future cancels it.
+    /// Runs a request that has passed the rate limit. Dropping the future cancels it.
     pub(crate) async fn run(
         &self,
         caller: &Caller,
@@ -66,7 +66,7 @@ impl Statements {
         }
     }
 
-    /// The answer to a request of which no statement ran.
+    /// Builds the response to a request that was rejected before any statement ran.
     pub(crate) fn refused(&self, failure: &Failure, mut running: RunningSql) -> Answer {
         self.metrics.statement_failed(failure.error.code);
         running.end();
@@ -79,7 +79,7 @@ impl Statements {
     }
 }
 
-/// Bytes of the rows of an answer.
+/// Returns the total size of a response's encoded rows.
 pub(crate) fn rows_bytes(answer: &Answer) -> usize {
     answer
         .results
@@ -89,7 +89,7 @@ pub(crate) fn rows_bytes(answer: &Answer) -> usize {
         .sum()
 }
 
-/// What counts the rows of an answer, to be kept until they are sent.
+/// Takes the guards that count a response against `limits.unsent_answers_bytes`. Keep them until it has been sent.
 pub(crate) fn take_unsent(answer: &mut Answer) -> Vec<Unsent> {
     answer
         .results
@@ -98,7 +98,7 @@ pub(crate) fn take_unsent(answer: &mut Answer) -> Vec<Unsent> {
         .collect()
 }
 
-/// With three decimals.
+/// Returns the elapsed time in milliseconds, with three decimals.
 pub(crate) fn milliseconds(running: &RunningSql) -> f64 {
     running.took().as_micros() as f64 / 1_000.0
 }

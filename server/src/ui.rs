@@ -1,4 +1,4 @@
-//! Serves the Admin UI at `/ui`: the files of `ui/dist`, which are compiled in with gzip.
+//! Serves the Admin UI at `/ui`. The files of `ui/dist` are embedded in the binary, gzip-compressed.
 
 use std::borrow::Cow;
 use std::io::{self, Read as _};
@@ -16,16 +16,17 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::read::GzDecoder;
 use rust_embed::{Embed, EmbeddedFile};
 
+/// The embedded files of the built UI.
 #[derive(Embed)]
 #[folder = "../ui/dist"]
 #[allow_missing = true]
 struct Built;
 
-/// The core of `kalam-link` is WebAssembly.
+/// The Content Security Policy. It needs `wasm-unsafe-eval` because the core of `kalam-link` is WebAssembly.
 const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; connect-src 'self'; img-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Where the page takes the nonce with which the editor adds its style sheet.
+/// The placeholder in the page for the CSP nonce, which the editor needs to add its style sheet.
 const NONCE_PLACE: &str = "STYLE_NONCE";
 
 pub(crate) fn routes() -> Router {
@@ -36,7 +37,7 @@ pub(crate) fn routes() -> Router {
         .route("/ui/{*path}", serve)
 }
 
-/// Every path but those of assets is a screen of the one page.
+/// Serves an asset or, for any other path, the single-page app's `index.html`.
 fn answer(files: fn(&str) -> Option<EmbeddedFile>, path: &str, headers: &HeaderMap) -> Response {
     let response = match path.strip_prefix("/ui/assets/") {
         None => page(files("index.html.gz")),
@@ -46,7 +47,7 @@ fn answer(files: fn(&str) -> Option<EmbeddedFile>, path: &str, headers: &HeaderM
         },
     };
     let response = response.map_err(|error| {
-        tracing::error!(%error, "a file of the Admin UI could not be served");
+        tracing::error!(%error, "failed to serve an Admin UI file");
         StatusCode::INTERNAL_SERVER_ERROR
     });
     (
@@ -78,7 +79,7 @@ fn page(file: Option<EmbeddedFile>) -> io::Result<Response> {
         .into_response())
 }
 
-/// The name of an asset changes with its content.
+/// Serves an asset as immutable, because its name changes whenever its content does.
 fn asset(name: &str, file: EmbeddedFile, request: &HeaderMap) -> io::Result<Response> {
     let content_type = match name.rsplit('.').next() {
         Some("js") => "text/javascript; charset=utf-8",

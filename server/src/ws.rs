@@ -1,12 +1,12 @@
-//! `/v1/ws`: sockets, and what drives the connections of the engine's live part over them.
+//! The WebSocket transport at `/v1/ws`, which drives the engine's live query connections.
 //!
 //! ```text
-//! upgrade ─ Opening ─> http::serve ─ TcpStream ─> Socket ── Reader ──> Conn ──> Outbox
-//!                                                   └── Jobs: logins, loads, statements
+//! upgrade ─ PendingSocket ─> http::serve ─ TcpStream ─> Socket ── Reader ──> Conn ──> Outbox
+//!                                                         └── BackgroundTasks: logins, loads, statements
 //! ```
 //!
-//! What a message means is decided in `Conn`; here bytes become messages and messages bytes. One task has one socket,
-//! and everything that goes out leaves through its outbox. A socket that is silent has no buffers.
+//! The engine's `Conn` interprets messages. This module only converts between bytes and messages. Each socket has one
+//! task, and all of its output goes through its outbox. An idle socket holds no buffers.
 
 mod background_tasks;
 mod frames;
@@ -31,7 +31,7 @@ use crate::statement_runner::Statements;
 use background_tasks::Turns;
 pub(crate) use upgrade::Opening;
 
-/// What all sockets of a server share.
+/// The state that all sockets of a server share.
 pub(crate) struct Sockets {
     engine: Arc<Engine>,
     auth: Arc<Auth>,
@@ -46,7 +46,7 @@ pub(crate) struct Sockets {
     reach: Reach,
 }
 
-/// The parts that sockets work with.
+/// The components that sockets depend on.
 pub(crate) struct Parts {
     pub engine: Arc<Engine>,
     pub auth: Arc<Auth>,

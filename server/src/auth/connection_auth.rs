@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection that stays.
+//! Authentication of long-lived connections, which must be closed when their credentials are revoked.
 
 use std::net::IpAddr;
 
@@ -9,14 +9,14 @@ use kalam_store::meta;
 use super::{Access, Auth, Means, Sponsor};
 use crate::http::Failure;
 
-/// What a token or a password has proved.
+/// The identity of an authenticated connection, and everything whose revocation closes the connection.
 pub(crate) struct Proof {
     pub identity: Identity,
-    /// The session of the token, with which the proof ends; a password has none.
+    /// The token's session. Revoking it closes the connection. A password has no session.
     pub session: Option<Box<str>>,
-    /// The API key, or who asked for the token: the proof ends with that too.
+    /// The API key used, or the account that requested the token. Revoking it also closes the connection.
     pub sponsor: Option<Box<Sponsor>>,
-    /// When that key expires.
+    /// The expiry of the grantor's API key.
     pub cut_off_at: Option<Timestamp>,
 }
 
@@ -46,12 +46,12 @@ impl From<Access> for Proof {
 }
 
 impl Auth {
-    /// Of an access token or an API key of this server.
+    /// Authenticates a connection with an access token or API key issued by this server.
     pub(crate) fn proof_of_token(&self, token: &str) -> Result<Proof, Failure> {
         self.access_of_own(token).map(Proof::from)
     }
 
-    /// Of the token of a provider too.
+    /// Authenticates a connection with any Bearer token, including an OIDC token.
     pub(crate) async fn proof_of_bearer(&self, token: &str) -> Result<Proof, Failure> {
         self.access_of_bearer(token).await.map(Proof::from)
     }
@@ -67,7 +67,8 @@ impl Auth {
         Ok(Proof::from(Access { user, means }))
     }
 
-    /// The account as it stands. None if it is gone or the session was ended, or when that cannot be found out.
+    /// Returns the account's current identity. Returns `None` if the account was dropped, the session was revoked or
+    /// the lookup failed.
     pub(crate) fn account(&self, user: &UserId, session: Option<&str>) -> Option<Identity> {
         let found = self.engine.users().active(user).and_then(|account| {
             let ended = match session {
@@ -79,16 +80,16 @@ impl Auth {
         match found {
             Ok(account) => account.map(|account| identity(&account, None)),
             Err(error) => {
-                tracing::error!(%error, "an account could not be looked up");
+                tracing::error!(%error, "failed to look up an account");
                 None
             }
         }
     }
 
-    /// Whether somebody ended the session. That its time is over, and its record gone, ends no socket: not every client
-    /// can renew it.
+    /// Returns whether the session was explicitly revoked. A session that merely expired and was purged does not close
+    /// its sockets, because not every client can renew it.
     fn was_ended(&self, session: &str) -> Result<bool, kalam_engine::Error> {
-        // Its record may go before its sockets get to look.
+        // Check memory first: the session's record may be purged before its sockets recheck it.
         if self.ended.read().contains_key(session) {
             return Ok(true);
         }

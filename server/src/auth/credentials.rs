@@ -1,11 +1,11 @@
-//! What a request carries to prove who sends it.
+//! Extracts credentials from the `Authorization` and `Cookie` headers.
 
 use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, COOKIE};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-/// The `Authorization` header.
+/// A parsed `Authorization` header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Authorization<'a> {
     Bearer(&'a str),
@@ -13,7 +13,7 @@ pub(crate) enum Authorization<'a> {
     Malformed,
 }
 
-/// Reads the `Authorization` header; none if there is none.
+/// Parses the `Authorization` header. Returns `None` if it is absent.
 pub(crate) fn authorization(headers: &HeaderMap) -> Option<Authorization<'_>> {
     let header = headers.get(AUTHORIZATION)?;
     Some(
@@ -42,7 +42,7 @@ fn parse(header: &str) -> Option<Authorization<'_>> {
     })
 }
 
-/// The value of a cookie.
+/// Returns the value of the named cookie, unless it is missing or empty.
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers
         .get_all(COOKIE)

@@ -1,4 +1,4 @@
-//! The server's own tokens: JSON Web Tokens signed by HMAC-SHA-256, and by nothing else whatever their header says.
+//! The JSON Web Tokens that this server issues. Only HMAC-SHA-256 is accepted, regardless of a token's `alg` header.
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, decode, encode};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::Sponsor;
 use crate::http::Failure;
 
-/// What a token is good for.
+/// The purpose of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum TokenKind {
@@ -17,35 +17,35 @@ pub(crate) enum TokenKind {
     Refresh,
 }
 
-/// What a token says.
+/// The claims of a token issued by this server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Claims {
     #[serde(rename = "sub")]
     pub user: UserId,
     pub role: Role,
-    /// Of the account: a token of an older version is void.
+    /// The account's version when the token was issued. The token is invalid once the version changes.
     #[serde(rename = "ver")]
     pub user_version: u32,
     #[serde(rename = "typ")]
     pub kind: TokenKind,
-    /// Seconds since 1970.
+    /// The time of issue, in seconds since 1970.
     pub iat: u64,
-    /// Seconds since 1970.
+    /// The expiry, in seconds since 1970.
     pub exp: u64,
-    /// Session and generation: `<family>.<generation>`.
+    /// The session and generation, as `<family>.<generation>`.
     pub jti: String,
-    /// Who asked for it, if its user did not.
+    /// The account that requested the token on the user's behalf, if any.
     #[serde(rename = "act", default, skip_serializing_if = "Option::is_none")]
     pub sponsor: Option<Sponsor>,
 }
 
 impl Claims {
-    /// The session that the token belongs to.
+    /// Returns the id of the token's session (its refresh token family).
     pub(crate) fn family(&self) -> &str {
         self.jti.split('.').next().unwrap_or_default()
     }
 
-    /// Which refresh of the session made it.
+    /// Returns the generation of the session, which increases with every refresh.
     pub(crate) fn generation(&self) -> Option<u32> {
         self.jti
             .split_once('.')
@@ -68,14 +68,14 @@ impl Claims {
     }
 }
 
-/// A signed token and its end.
+/// A signed token and its expiry.
 #[derive(Clone, Debug)]
 pub(crate) struct Issued {
     pub token: String,
     pub expires_at: Timestamp,
 }
 
-/// Signs and verifies.
+/// The signer and verifier of this server's tokens, with their configured lifetimes.
 pub(crate) struct Tokens {
     signing: EncodingKey,
     verifying: DecodingKey,
@@ -88,7 +88,7 @@ impl Tokens {
     pub(crate) fn new(secret: &[u8], access_seconds: u64, refresh_seconds: u64) -> Self {
         let mut validation = Validation::new(Algorithm::HS256);
         validation.set_required_spec_claims(&["exp", "sub"]);
-        // `Claims::check_time` checks it, for tokens from the cache too.
+        // `Claims::check_expiry` checks `exp` instead, because cached tokens need the check too.
         validation.validate_exp = false;
         Self {
             signing: EncodingKey::from_secret(secret),
@@ -107,7 +107,7 @@ impl Tokens {
         after(now, self.refresh_seconds)
     }
 
-    /// A token of this generation of the session.
+    /// Issues a token for the session's current generation.
     pub(crate) fn issue(
         &self,
         kind: TokenKind,
@@ -122,7 +122,7 @@ impl Tokens {
         self.sign(&claims(kind, user, family, now, expires_at))
     }
 
-    /// The one token of a session that `sponsor` asked for.
+    /// Issues the only token of a session that another account requested on the user's behalf.
     pub(crate) fn issue_for(
         &self,
         sponsor: Sponsor,
@@ -140,13 +140,13 @@ impl Tokens {
         let expires_at = claims.expires_at();
         let token =
             encode(&Header::new(Algorithm::HS256), claims, &self.signing).map_err(|error| {
-                tracing::error!(%error, "a token could not be signed");
+                tracing::error!(%error, "failed to sign a token");
                 Failure::new(ErrorCode::InternalError, "internal error")
             })?;
         Ok(Issued { token, expires_at })
     }
 
-    /// Checks the signature, not the time.
+    /// Verifies the signature and returns the claims. Does not check the expiry.
     pub(crate) fn verify(&self, token: &str) -> Result<Claims, Failure> {
         match decode::<Claims>(token, &self.verifying, &self.validation) {
             Ok(data) => Ok(data.claims),
@@ -180,13 +180,14 @@ fn claims(
     }
 }
 
-/// Whole seconds, as tokens count them: what a client is told is what the token says.
+/// Returns the time `seconds` after `now`, truncated to whole seconds so that the expiry reported to the client equals
+/// `exp`.
 fn after(now: Timestamp, seconds: u64) -> Timestamp {
     let end_s = (now.unix_ms() / 1_000).saturating_add(seconds);
     Timestamp::from_unix_ms(end_s.min(SECONDS_MAX) * 1_000)
 }
 
-/// The year 9999: later times have no RFC 3339 form.
+/// The end of the year 9999. Later times cannot be written in RFC 3339.
 pub(super) const SECONDS_MAX: u64 = 253_402_300_799;
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::jwt::{Claims, Issued, TokenKind};
 use super::{Auth, failure_of};
 use crate::http::Failure;
 
-/// What a login or a refresh gives.
+/// The result of a login or refresh: the account and a new pair of tokens.
 pub(crate) struct Session {
     pub user: Arc<UserRecord>,
     pub access: Issued,
@@ -41,7 +41,7 @@ impl Auth {
         self.session(user, &family, now)
     }
 
-    /// Trades a refresh token for new tokens. One that was traded before ends its session.
+    /// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
     pub(crate) async fn refresh(self: &Arc<Self>, token: &str) -> Result<Session, Failure> {
         self.require_session(token)?;
         let verified = self.verify(token, Timestamp::now())?;
@@ -49,7 +49,7 @@ impl Auth {
         let (TokenKind::Refresh, Some(generation)) = (claims.kind, claims.generation()) else {
             return Err(Failure::new(
                 ErrorCode::InvalidCredentials,
-                "this is not a refresh token",
+                "the token is not a refresh token",
             ));
         };
         self.user_of(claims)?;
@@ -71,17 +71,19 @@ impl Auth {
             }
             failure_of(error)
         })?;
-        // A logout or a change of the account may have come in between.
+        // Check again, because a logout or an account change may have happened during the rotation.
         let user = self.user_of(claims)?;
         self.session(user, &family, now)
     }
 
-    /// Ends the session of an access or refresh token, also of one that has expired: the session may last longer.
+    /// Revokes the session of an access or refresh token. Expired tokens are accepted, because the session may outlive
+    /// them.
     pub(crate) async fn logout(self: &Arc<Self>, token: &str) -> Result<(), Failure> {
         self.require_session(token)?;
         let claims = self.tokens.verify(token)?;
         self.check_family(&claims)?;
-        // Not `user_of`: whoever was told that the database did not take it may try again.
+        // Not `session_user`, which checks `revoked_sessions`: a client must be able to retry if storing the revocation
+        // failed.
         self.account_of(&claims)?;
         self.end(claims.family());
         let auth = Arc::clone(self);
@@ -90,12 +92,12 @@ impl Auth {
             .map_err(failure_of)
     }
 
-    /// Says why, where a signature would only be found malformed.
+    /// Rejects API keys and OIDC tokens with a specific message. Signature verification would only call them malformed.
     fn require_session(&self, token: &str) -> Result<(), Failure> {
         let message = if token.starts_with(ApiKey::PREFIX) {
-            "an API key has no session: DROP API KEY ends it"
+            "an API key has no session: revoke it with DROP API KEY"
         } else if self.is_of_provider(token) {
-            "the token of a provider has no session here: the provider renews and ends it"
+            "an OIDC token has no session on this server: its provider renews and revokes it"
         } else {
             return Ok(());
         };
@@ -118,7 +120,8 @@ impl Auth {
     }
 }
 
-/// Waits for `work`, which goes on if nobody waits any more: a client that goes away leaves no session half ended.
+/// Runs `work` to completion even if the caller is cancelled, so that a client disconnect cannot leave a session half
+/// revoked.
 pub(super) async fn to_its_end<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> T {

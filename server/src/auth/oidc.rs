@@ -1,11 +1,11 @@
-//! Users of OIDC providers: a provider's token is a Bearer token like the server's own.
+//! OIDC authentication. A provider's token is accepted as a Bearer token, like the server's own.
 //!
 //! ```text
-//! token ── iss ──> Provider ── Keys ──> signature ──> aud, nbf, exp ──> issuer + sub ──> account
+//! token ── iss ──> Provider ── KeyCache ──> signature ──> aud, nbf, exp ──> issuer + sub ──> account
 //! ```
 //!
-//! A token only chooses among the providers of the configuration: no address and no key is ever taken from one. The
-//! server sends nobody to a provider's login page; that is the application's part.
+//! A token can only select one of the configured providers. URLs and keys are never taken from a token. The server does
+//! not redirect to a provider's login page; the application does that.
 
 mod fetch;
 mod jwks;
@@ -33,30 +33,31 @@ use key_cache::{Edition, Keys};
 use rejection_log::{RejectionLog, quoted};
 use token::{Claims, Signed};
 
-/// The providers of the configuration.
+/// The configured OIDC providers, with a cache of verified tokens.
 pub(crate) struct Providers {
     all: Vec<Provider>,
-    /// By the SHA-256 of the token, which may be long.
+    /// Verified tokens, keyed by SHA-256 because tokens can be long.
     verified: Cache<[u8; 32], Arc<Verified>>,
     rejections: RejectionLog,
 }
 
+/// One provider's configuration and cached signing keys.
 struct Provider {
     setting: ProviderSetting,
     keys: Keys,
 }
 
-/// A token whose signature and audience were checked.
+/// An OIDC token whose signature and audience have been verified.
 struct Verified {
-    /// Place among all.
+    /// The provider's index in `Providers::all`.
     provider: usize,
-    /// The keys that verified it: with other ones it is verified anew.
+    /// The version of the key set that verified the token. The token is verified again after the next fetch.
     edition: Edition,
     claims: Claims,
 }
 
 impl Providers {
-    /// Fetches nothing: [`keep_keys`](Self::keep_keys) does.
+    /// Creates the providers without fetching their keys. [`refresh_keys`](Self::refresh_keys) fetches them.
     pub(crate) fn new(config: &OidcConfig) -> Result<Self, Error> {
         let provider = |setting: &ProviderSetting| {
             Ok(Provider {
@@ -72,12 +73,12 @@ impl Providers {
         })
     }
 
-    /// Keeps the keys of all providers fresh. Must run as long as tokens are verified.
+    /// Keeps the keys of all providers up to date. Must run for as long as tokens are verified.
     pub(crate) async fn keep_keys(&self) {
         join_all(self.all.iter().map(|provider| provider.keys.keep())).await;
     }
 
-    /// A token that is a provider's and for this server. May wait for keys.
+    /// Verifies a token's issuer, signature and audience. May wait for the provider's keys to be fetched.
     async fn verify(&self, token: &str) -> Result<Arc<Verified>, Failure> {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
         if let Some(known) = self.verified.get(&digest)
@@ -90,7 +91,7 @@ impl Providers {
         let mut providers = self.all.iter();
         let Some(place) = providers.position(|provider| provider.setting.has_issuer(issuer)) else {
             let reason = format!(
-                "the issuer of the token is not among `oidc.providers`: {}",
+                "the token's issuer is not in `oidc.providers`: {}",
                 quoted(issuer)
             );
             return Err(self.rejections.reject(issuer, &reason));
@@ -111,12 +112,12 @@ impl Providers {
 }
 
 impl Auth {
-    /// Whether it is for providers to say what the token is worth.
+    /// Returns whether the token must be verified as an OIDC token.
     pub(crate) fn is_of_provider(&self, token: &str) -> bool {
         !self.verified.contains_key(token) && token::is_asymmetric(token)
     }
 
-    /// Starts a session for the account of a provider's token. The session outlives the token.
+    /// Starts a session for the account that an OIDC token identifies. The session outlives the token.
     pub(crate) async fn exchange(
         &self,
         token: &str,
@@ -124,9 +125,7 @@ impl Auth {
     ) -> Result<Session, Failure> {
         // An access token or an API key must not be able to extend its own lifetime.
         if !self.is_of_provider(token) {
-            return Err(refused(
-                "only the token of an OIDC provider can be exchanged",
-            ));
+            return Err(refused("only an OIDC token can be exchanged"));
         }
         let provider = self.providers.verify(token).await?.provider;
         if !self.providers.all[provider].setting.allow_exchange {
@@ -168,7 +167,8 @@ impl Auth {
         })
     }
 
-    /// Tries the spellings of the issuer in their configured order, so the account does not depend on the token's spelling.
+    /// Finds the account of the token's subject. Tries the issuer and its aliases in their configured order, so that
+    /// the result does not depend on which of them the token uses.
     fn user_of_subject(
         &self,
         setting: &ProviderSetting,
@@ -181,7 +181,7 @@ impl Auth {
         found.transpose().map_err(failure_of)
     }
 
-    /// Makes the account of a subject that has none, if the configuration says so.
+    /// Creates an account for a subject that has none, if the provider has a `sign_up_prefix`.
     async fn sign_up(
         &self,
         setting: &ProviderSetting,
@@ -189,7 +189,7 @@ impl Auth {
     ) -> Result<Arc<UserRecord>, Failure> {
         let prefix = setting.sign_up_prefix.as_ref().ok_or_else(no_account)?;
         let id = UserId::new(format!("{prefix}{}", claims.subject))
-            .ok_or_else(|| refused("the subject of the token cannot be part of a user name"))?;
+            .ok_or_else(|| refused("the token's subject cannot be used in a user name"))?;
         let identity = json!({"issuer": setting.issuer, "subject": claims.subject});
         let user = NewUser {
             id,
@@ -198,10 +198,10 @@ impl Auth {
             credential: Credential::OAuth(Some(identity.to_string())),
         };
         match to_its_end(create(Arc::clone(&self.engine), user)).await {
-            // Another request of the same user was faster, or the name is that of somebody else's account.
+            // Either a concurrent request created this user first, or the name belongs to another account.
             Err(error) if error.code() == ErrorCode::AlreadyExists => {
                 let user = self.user_of_subject(setting, claims)?;
-                user.ok_or_else(|| refused("the name that the new account would get is taken"))
+                user.ok_or_else(|| refused("the user name for the new account is already taken"))
             }
             other => other.map_err(failure_of),
         }
@@ -230,7 +230,7 @@ async fn create(
 }
 
 fn no_account() -> Failure {
-    refused("no account has the issuer and subject of the token")
+    refused("no account matches the token's issuer and subject")
 }
 
 fn refused(message: &str) -> Failure {

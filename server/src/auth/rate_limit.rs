@@ -1,4 +1,4 @@
-//! How many statements a second one user may run.
+//! The per-user rate limit on statements.
 
 use std::num::NonZeroU32;
 
@@ -8,7 +8,7 @@ use kalam_link_core::{ErrorCode, UserId};
 
 use crate::http::Failure;
 
-/// Counts the statements of each user.
+/// A limiter of statements per second, with a separate quota for each user.
 pub(crate) struct RateLimit {
     limiter: DefaultKeyedRateLimiter<UserId>,
     clock: DefaultClock,
@@ -24,7 +24,8 @@ impl RateLimit {
         }
     }
 
-    /// Counts `statements` of `user`, all or none of them. More than the limit at once never fit.
+    /// Charges `statements` to the user's quota, all or nothing. A request with more statements than the limit always
+    /// fails.
     pub(crate) fn check(&self, user: &UserId, statements: u32) -> Result<(), Failure> {
         let Some(statements) = NonZeroU32::new(statements) else {
             return Ok(());
@@ -37,17 +38,17 @@ impl RateLimit {
                 .saturating_add(1),
             Err(_) => {
                 let message = format!(
-                    "a request of {statements} statements exceeds {} a second: split it",
+                    "a request of {statements} statements exceeds the limit of {} per second: split it",
                     self.per_second
                 );
                 return Err(Failure::new(ErrorCode::RateLimitExceeded, message));
             }
         };
-        let message = format!("more than {} statements a second", self.per_second);
+        let message = format!("more than {} statements per second", self.per_second);
         Err(Failure::new(ErrorCode::RateLimitExceeded, message).with_retry_after(wait))
     }
 
-    /// Forgets users that have not been seen for a while.
+    /// Removes the state of users that have been idle for a while.
     pub(crate) fn tidy(&self) {
         self.limiter.retain_recent();
     }

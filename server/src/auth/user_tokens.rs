@@ -1,4 +1,4 @@
-//! Tokens that a service asks for in the name of a user, and what they end with.
+//! Access tokens that a service requests on behalf of a user, and their revocation.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use super::jwt::Issued;
 use super::{Access, Auth, Means, failure_of};
 use crate::http::Failure;
 
-/// An account as it was, and perhaps a key of it. What rests on a sponsor ends when either changes.
+/// The account, and optionally its API key, that a token or connection derives its authority from. The token or
+/// connection becomes invalid when the account changes or the key is revoked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sponsor {
     #[serde(rename = "sub")]
@@ -23,7 +24,7 @@ pub(crate) struct Sponsor {
     pub key: Option<String>,
 }
 
-/// A request for the token of a user.
+/// A request for a token on behalf of a user.
 pub(crate) struct Asked<'a> {
     pub by: &'a Access,
     pub user: &'a UserId,
@@ -32,7 +33,7 @@ pub(crate) struct Asked<'a> {
 }
 
 impl Access {
-    /// The account, with the key by which it came.
+    /// Returns this account, and the API key that authenticated it, as a grantor.
     pub(super) fn as_sponsor(&self) -> Sponsor {
         Sponsor {
             user: self.user.id.clone(),
@@ -46,8 +47,8 @@ impl Access {
 }
 
 impl Auth {
-    /// An access token of an account of role `user`, for a service or above. No token leaves without its line in the
-    /// audit log.
+    /// Issues an access token for an account with the role `user`. The requester needs the role `service` or higher.
+    /// The token is returned only after its audit record is written.
     pub(crate) async fn token_for(
         &self,
         asked: &Asked<'_>,
@@ -65,7 +66,8 @@ impl Auth {
             .by
             .key_expiry()
             .map_or(expires_at, |end| end.min(expires_at));
-        // A session without a refresh token, so that a logout has something to end. The two share a commit.
+        // Start a session without a refresh token, so that a logout has something to revoke. The session and the audit
+        // record share a commit.
         let (family, audited) = tokio::join!(
             self.engine.users().start_refresh(&user, expires_at),
             self.audit(asked, "success"),
@@ -78,17 +80,18 @@ impl Auth {
         Ok((user, issued))
     }
 
-    /// A missing account and one of another role give the same answer.
+    /// Checks the requester's role and returns the target account. A missing account and an account with another role
+    /// produce the same error.
     fn user_asked_for(&self, asked: &Asked<'_>) -> Result<Arc<UserRecord>, Failure> {
         if !asked.by.caller().may_act_as(Role::User) {
             return Err(Failure::new(
                 ErrorCode::PermissionDenied,
-                "permission denied: tokens of users are for the roles service, dba and system",
+                "permission denied: only the roles service, dba and system can request user tokens",
             ));
         }
         let user = self.engine.users().active(asked.user).map_err(failure_of)?;
         user.filter(|user| user.role == Role::User).ok_or_else(|| {
-            let message = format!("account of role user not found: `{}`", asked.user);
+            let message = format!("account with role user not found: `{}`", asked.user);
             Failure::new(ErrorCode::NotFound, message)
         })
     }
@@ -109,7 +112,8 @@ impl Auth {
         self.engine.audit(record).await.map_err(failure_of)
     }
 
-    /// Refuses a sponsor that has changed. Of one that stands, says when its key expires.
+    /// Fails if the grantor's account has changed or its API key is no longer active. Otherwise returns the key's
+    /// expiry, if any.
     pub(crate) fn check_sponsor(
         &self,
         sponsor: &Sponsor,
@@ -118,7 +122,7 @@ impl Auth {
         let ended = || {
             Failure::new(
                 ErrorCode::InvalidCredentials,
-                "the token has ended with the account or key that asked for it",
+                "the account or API key that requested the token is no longer valid",
             )
         };
         let users = self.engine.users();

@@ -1,11 +1,11 @@
-//! One setting as people see it.
+//! The displayable form of a setting, used by `--print-config`, `system.settings` and the reference page.
 
 use std::fmt;
 
 use super::Config;
 use super::value_types::Setting;
 
-/// Where a value comes from, weakest first.
+/// The source of a setting's value, from lowest to highest precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     Default,
@@ -25,37 +25,37 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A setting, its value and what it means. Secrets are hidden.
+/// A setting with its value and description. Secrets are redacted.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// `server.port`.
+    /// The full name, such as `server.port`.
     pub path: &'static str,
-    /// `server`; empty for a setting outside of a section.
+    /// The section, such as `server`. Empty for a top-level setting.
     pub section: &'static str,
-    /// One paragraph.
+    /// The description, as a single paragraph.
     pub description: String,
-    /// In TOML; none if it is not set.
+    /// The value in TOML syntax, if it is set.
     pub value: Option<String>,
-    /// In TOML; none if there is none.
+    /// The default in TOML syntax, if there is one.
     pub default: Option<String>,
     pub origin: Origin,
 }
 
 impl Entry {
-    /// The part of the path after the section.
+    /// Returns the name without its section.
     #[must_use]
     pub fn key(&self) -> &'static str {
         self.path.rsplit('.').next().unwrap_or(self.path)
     }
 
-    /// The variable of the environment that sets it.
+    /// Returns the name of the setting's environment variable.
     #[must_use]
     pub fn variable(&self) -> String {
         variable(self.path)
     }
 }
 
-/// `server.port` is `KALAMDB_SERVER_PORT`.
+/// Maps a setting's path to its environment variable: `server.port` becomes `KALAMDB_SERVER_PORT`.
 pub(super) fn variable(path: &str) -> String {
     format!("KALAMDB_{}", path.replace('.', "_").to_ascii_uppercase())
 }

@@ -1,11 +1,11 @@
-//! Reads the configuration from where people put it.
+//! Loads the configuration from a file, the environment and the command line.
 
 use std::path::{Path, PathBuf};
 
 use super::entry::variable;
 use super::{Config, Origin};
 
-/// Why there is no configuration.
+/// An error in reading or validating the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read the configuration file {}: {source}", path.display())]
@@ -14,19 +14,19 @@ pub enum ConfigError {
         #[source]
         source: std::io::Error,
     },
-    /// Without the error of the TOML reader, which quotes the line: that may hold a secret.
+    /// A TOML error. The parser's own error is not kept, because it quotes the line, which may contain a secret.
     #[error("the configuration file {} is not valid at line {line}: {reason}", path.display())]
     Syntax {
         path: PathBuf,
         line: usize,
         reason: String,
     },
-    /// `name` is the path, the variable or the argument.
+    /// An invalid value. `name` is the setting's path, environment variable or argument.
     #[error("the setting {name} is not valid: {reason}")]
     Value { name: String, reason: String },
 }
 
-/// What the command line sets.
+/// The settings given on the command line.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     pub host: Option<String>,
@@ -35,8 +35,8 @@ pub struct Overrides {
 }
 
 impl Config {
-    /// Reads `file` if there is one, then `environment` (which finds a variable by name), then `overrides`, and checks
-    /// the whole.
+    /// Applies `file` (if any), then `environment` (which looks up a variable by name), then `overrides`, and validates
+    /// the result.
     pub fn load(
         file: Option<&Path>,
         environment: impl Fn(&str) -> Option<String>,
@@ -93,8 +93,8 @@ impl Config {
         }
     }
 
-    /// Variables that look like settings but are none: a misspelt one is worth a line in the log. They are no error,
-    /// because container platforms make variables of their own from the name of a service.
+    /// Returns the `KALAMDB_*` variables that match no setting, so that typos can be logged. They are not errors,
+    /// because container platforms derive such variables from the name of a service.
     pub fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
         let known: Vec<String> = Self::default()
             .entries()
@@ -107,7 +107,7 @@ impl Config {
     }
 }
 
-/// Names the line and the key, and nothing of the value.
+/// Builds an error that names the line and the key but never the value.
 fn syntax_error(path: &Path, text: &str, mut error: toml::de::Error) -> ConfigError {
     let start = error.span().map_or(0, |span| span.start);
     let before = &text.as_bytes()[..start.min(text.len().saturating_sub(1))];

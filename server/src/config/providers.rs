@@ -1,4 +1,4 @@
-//! The setting that names OIDC providers.
+//! Parses and validates the `oidc.providers` setting.
 
 use std::net::IpAddr;
 
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::value_types::Setting;
 
-/// Each has a task that keeps its keys.
+/// Maximum number of providers. Each one has its own key refresh loop.
 const PROVIDERS_MAX: usize = 32;
 
-/// Below the issuer, by OpenID Connect Discovery.
+/// The path of the discovery document relative to the issuer, as defined by OpenID Connect Discovery.
 const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 /// The OIDC providers whose tokens sign users in. No issuer or issuer alias occurs twice.
@@ -22,13 +22,13 @@ pub struct ProviderList {
     checked: Vec<ProviderSetting>,
 }
 
-/// One provider, checked.
+/// The validated configuration of one provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProviderSetting {
     pub issuer: String,
     /// Other spellings of the issuer in tokens.
     pub issuer_aliases: Vec<String>,
-    /// A token must name one of them.
+    /// The accepted audiences. A token must name at least one.
     pub audiences: Vec<String>,
     pub audience_claim: AudienceClaim,
     pub keys: KeySource,
@@ -36,12 +36,12 @@ pub(crate) struct ProviderSetting {
     pub allow_http: bool,
     /// Whether tokens may be exchanged for sessions, which outlive them.
     pub allow_exchange: bool,
-    /// With it, a subject without an account gets one, named by this and the subject.
+    /// The prefix for automatic sign-up. If set, a subject without an account gets one named `<prefix><subject>`.
     pub sign_up_prefix: Option<String>,
 }
 
 impl ProviderSetting {
-    /// The issuer, followed by its aliases.
+    /// Returns the issuer, followed by its aliases.
     pub(crate) fn issuers(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.issuer).chain(&self.issuer_aliases)
     }
@@ -71,11 +71,11 @@ impl AudienceClaim {
     }
 }
 
-/// Where the keys of a provider are.
+/// The location of a provider's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeySource {
     Jwks(Url),
-    /// A document that says where.
+    /// The URL of a discovery document, which contains the JWKS URL.
     Discovery(Url),
 }
 
@@ -87,7 +87,7 @@ impl KeySource {
     }
 }
 
-/// One provider as people write it.
+/// One provider as it appears in the configuration, before validation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Written {
@@ -109,9 +109,12 @@ struct Written {
     allow_exchange: bool,
 }
 
-/// Whom tokens are for.
+/// The `audience` field: one string or a list of strings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged, expecting = "an audience is a text or a list of texts")]
+#[serde(
+    untagged,
+    expecting = "an audience must be a string or a list of strings"
+)]
 enum Audience {
     One(String),
     Several(Vec<String>),
@@ -175,7 +178,9 @@ impl Written {
 
     fn key_source(&self) -> Result<KeySource, String> {
         match (&self.jwks_url, &self.discovery_url) {
-            (Some(_), Some(_)) => Err("give `jwks_url` or `discovery_url`, not both".to_owned()),
+            (Some(_), Some(_)) => {
+                Err("set either `jwks_url` or `discovery_url`, not both".to_owned())
+            }
             (Some(url), None) => self.address("jwks_url", url).map(KeySource::Jwks),
             (None, Some(url)) => self.address("discovery_url", url).map(KeySource::Discovery),
             (None, None) => {
@@ -185,7 +190,8 @@ impl Written {
         }
     }
 
-    /// Anyone who can replace the keys in transit can sign in as any user, so other hosts need TLS by default.
+    /// Parses a provider URL. Non-loopback hosts need TLS by default, because anyone who can replace the keys in
+    /// transit can sign in as any user.
     fn address(&self, name: &str, text: &str) -> Result<Url, String> {
         let is_valid = |url: &Url| {
             matches!(url.scheme(), "http" | "https")
@@ -193,7 +199,8 @@ impl Written {
                 && url.password().is_none()
         };
         let url = Url::parse(text).ok().filter(is_valid);
-        let url = url.ok_or_else(|| format!("`{name}` must be an https URL without a user"))?;
+        let url =
+            url.ok_or_else(|| format!("`{name}` must be an https URL without credentials"))?;
         if url.scheme() == "https" || is_loopback(&url) || self.allow_http {
             return Ok(url);
         }
@@ -206,7 +213,7 @@ impl Written {
 fn check_issuer(field: &str, issuer: &str, others: &[ProviderSetting]) -> Result<(), String> {
     let bytes_max = ProviderLink::TEXT_BYTES_MAX;
     if !(1..=bytes_max).contains(&issuer.len()) {
-        return Err(format!("{field} must have 1 to {bytes_max} bytes"));
+        return Err(format!("{field} must be 1 to {bytes_max} bytes long"));
     }
     if others.iter().any(|other| other.has_issuer(issuer)) {
         return Err(format!(
@@ -216,16 +223,16 @@ fn check_issuer(field: &str, issuer: &str, others: &[ProviderSetting]) -> Result
     Ok(())
 }
 
-/// No subject of one provider may take the name that a subject of another would get.
+/// Checks that subjects of different providers can never get the same user name.
 fn check_prefix(prefix: &str, others: &[ProviderSetting]) -> Result<(), String> {
     if UserId::new(prefix).is_none() {
-        return Err("`sign_up_prefix` must be the beginning of a user name".to_owned());
+        return Err("`sign_up_prefix` must be a valid start of a user name".to_owned());
     }
     let mut taken = others
         .iter()
         .filter_map(|other| other.sign_up_prefix.as_deref());
     if taken.any(|other| other.starts_with(prefix) || prefix.starts_with(other)) {
-        return Err("`sign_up_prefix` and that of another begin with each other".to_owned());
+        return Err("`sign_up_prefix` overlaps with another provider's prefix".to_owned());
     }
     Ok(())
 }
@@ -237,20 +244,21 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 impl Setting for ProviderList {
-    /// A JSON array.
+    /// Parses a JSON array.
     fn from_text(text: &str) -> Result<Self, String> {
         let written: Vec<Written> = serde_json::from_str(text)
             .map_err(|error| format!("not a JSON array of providers: {error}"))?;
         Self::try_from(written)
     }
 
-    /// Compose files pass on variables that are not set as empty ones.
+    /// Treats an empty variable as unset, because Docker Compose passes unset variables as empty strings.
     fn is_unset(text: &str) -> bool {
         text.is_empty()
     }
 
     fn to_toml(&self) -> Option<String> {
-        let value = toml::Value::try_from(&self.written).expect("providers are texts and lists");
+        let value =
+            toml::Value::try_from(&self.written).expect("providers can be represented in TOML");
         Some(value.to_string())
     }
 }

@@ -1,4 +1,4 @@
-//! The setting that names proxies.
+//! Parses the `server.trusted_proxies` setting.
 
 use std::net::IpAddr;
 
@@ -6,14 +6,15 @@ use serde::Deserialize;
 
 use super::value_types::{Setting, list, toml_list};
 
-/// Addresses and networks of proxies that say for whom they ask.
+/// The IP addresses and networks of proxies whose `X-Forwarded-For` header is trusted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Proxies(Vec<Network>);
 
+/// A CIDR block, in IPv6 form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Network {
-    /// As it was written.
+    /// The block as it was configured.
     text: String,
     first: u128,
     mask: u128,
@@ -23,7 +24,7 @@ impl Proxies {
     pub fn new(networks: &[String]) -> Result<Self, String> {
         let networks = networks.iter().map(|text| {
             network(text).ok_or_else(|| {
-                format!("`{text}` is neither an address nor a network such as `10.0.0.0/8`")
+                format!("`{text}` is neither an IP address nor a network such as `10.0.0.0/8`")
             })
         });
         networks.collect::<Result<_, _>>().map(Self)
@@ -52,7 +53,7 @@ fn network(text: &str) -> Option<Network> {
     })
 }
 
-/// An IPv4 address is the IPv6 address that stands for it.
+/// Returns the address as 128 bits. An IPv4 address is converted to its IPv4-mapped IPv6 form.
 fn bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped().to_bits(),
@@ -69,7 +70,7 @@ impl TryFrom<Vec<String>> for Proxies {
 }
 
 impl Setting for Proxies {
-    /// Separated by commas.
+    /// Parses a comma-separated list.
     fn from_text(text: &str) -> Result<Self, String> {
         Self::new(&list(text))
     }

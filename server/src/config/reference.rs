@@ -1,4 +1,4 @@
-//! The reference page and the output of `--print-config`.
+//! Generates the configuration reference page and the output of `--print-config`.
 
 use std::fmt::Write as _;
 
@@ -7,16 +7,21 @@ use super::{Config, Entry};
 const INTRODUCTION: &str = "\
 # Configuration
 
-Every setting has a default. Give others in a TOML file (`kalamdb-server --config server.toml`), in the environment, or on
-the command line (`--host`, `--port`, `--data-dir`); the later wins. A key that the server does not know is an error.
+Every setting has a default. You can override it in three places, listed from lowest to highest precedence:
 
-- `kalamdb-server --print-config` prints every setting with its value and where it comes from; secrets are hidden.
-- `kalamdb-server --check-config` reads the configuration, says what is wrong with it, and ends.
+1. A TOML file: `kalamdb-server --config server.toml`. An unknown key is an error.
+2. An environment variable.
+3. The command line: `--host`, `--port` and `--data-dir`.
 
-This page is generated from the source: `KALAMDB_UPDATE_REFERENCE=1 cargo test -p kalam-server config` writes it.
+Two commands help you check a configuration:
+
+- `kalamdb-server --print-config` prints every setting with its value and source. Secrets are redacted.
+- `kalamdb-server --check-config` validates the configuration, reports any error and exits.
+
+<!-- Generated from the source. To update: KALAMDB_UPDATE_REFERENCE=1 cargo test -p kalam-server config -->
 ";
 
-/// The text of `docs/reference/config.md`.
+/// Returns the text of `docs/reference/config.md`.
 #[must_use]
 pub fn reference() -> String {
     let entries = Config::default().entries();
@@ -60,7 +65,7 @@ fn append_section(section: &str, description: &str, entries: &[Entry], page: &mu
 }
 
 impl Config {
-    /// The configuration as TOML, with the origin of each value; secrets are hidden.
+    /// Returns the configuration as TOML, with the source of each value. Secrets are redacted.
     #[must_use]
     pub fn to_toml(&self) -> String {
         let mut text = String::new();

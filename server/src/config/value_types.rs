@@ -1,4 +1,4 @@
-//! The types that a setting may have: how each is read from text and written as TOML.
+//! The value types of settings, and how each is parsed from a string and written as TOML.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,17 +6,17 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-/// A value that a variable of the environment can hold.
+/// A value type that can be set from an environment variable.
 pub(super) trait Setting: Sized {
-    /// Reads the text of a variable or of an argument. The error is a reason for people.
+    /// Parses the value of an environment variable or argument. The error is a human-readable reason.
     fn from_text(text: &str) -> Result<Self, String>;
 
-    /// Whether a variable with this text sets nothing, so that what the file says holds.
+    /// Returns whether a variable with this value counts as unset, which leaves the file's value in effect.
     fn is_unset(_text: &str) -> bool {
         false
     }
 
-    /// The value in TOML, hidden if it is a secret; none if the setting is not set.
+    /// Returns the value in TOML syntax, redacted if it is a secret, or `None` if it is not set.
     fn to_toml(&self) -> Option<String>;
 }
 
@@ -25,7 +25,7 @@ macro_rules! number_settings {
         impl Setting for $type {
             fn from_text(text: &str) -> Result<Self, String> {
                 text.trim().parse().map_err(|_| {
-                    format!("`{text}` is not a whole number from {} to {}", <$type>::MIN, <$type>::MAX)
+                    format!("`{text}` is not an integer from {} to {}", <$type>::MIN, <$type>::MAX)
                 })
             }
 
@@ -74,10 +74,10 @@ impl Setting for bool {
     }
 }
 
-/// Stands for a secret wherever settings are shown.
+/// The placeholder that replaces a secret wherever settings are shown.
 const HIDDEN: &str = "***";
 
-/// Text that is neither logged nor printed.
+/// A string that is never logged or printed.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
@@ -93,7 +93,7 @@ impl Secret {
         &self.0
     }
 
-    /// Whether this is what a printed configuration has in the place of the secret.
+    /// Returns whether the value is the redaction placeholder, presumably copied from `--print-config`.
     pub(super) fn is_hidden(&self) -> bool {
         self.0 == HIDDEN
     }
@@ -110,7 +110,7 @@ impl Setting for Option<Secret> {
         Ok(Some(Secret::new(text)))
     }
 
-    /// Compose files pass on variables that are not set as empty ones.
+    /// Treats an empty variable as unset, because Docker Compose passes unset variables as empty strings.
     fn is_unset(text: &str) -> bool {
         text.is_empty()
     }
@@ -120,7 +120,7 @@ impl Setting for Option<Secret> {
     }
 }
 
-/// A type that stands as one word of text in TOML and in the environment.
+/// Implements `Setting` for a type that is written as a string in both TOML and the environment.
 macro_rules! text_setting {
     ($type:ty) => {
         impl TryFrom<String> for $type {
@@ -143,7 +143,7 @@ macro_rules! text_setting {
     };
 }
 
-/// `sync`, `relaxed` or `relaxed:50ms`.
+/// The `durability` setting: `sync`, `relaxed` or `relaxed:50ms`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub enum DurabilitySetting {
@@ -154,10 +154,10 @@ pub enum DurabilitySetting {
     },
 }
 
-/// Window of `relaxed` without a number.
+/// The fsync interval of plain `relaxed`.
 const RELAXED_WINDOW_MS: u32 = 100;
 
-/// Longest window: what a crash of the machine may lose stays below a minute of writes.
+/// The longest fsync interval. It limits what a machine crash can lose to one minute of writes.
 const RELAXED_WINDOW_MS_MAX: u32 = 60_000;
 
 impl FromStr for DurabilitySetting {
@@ -174,7 +174,7 @@ impl FromStr for DurabilitySetting {
                 .filter(|window_ms| (1..=RELAXED_WINDOW_MS_MAX).contains(window_ms)),
         };
         window_ms.map(|window_ms| Self::Relaxed { window_ms }).ok_or_else(|| {
-            format!("`{text}` is not a durability: `sync`, `relaxed` or `relaxed:50ms` (1 to {RELAXED_WINDOW_MS_MAX} ms)")
+            format!("`{text}` is not a durability mode: use `sync`, `relaxed` or `relaxed:50ms` (1 to {RELAXED_WINDOW_MS_MAX} ms)")
         })
     }
 }
@@ -190,7 +190,7 @@ impl fmt::Display for DurabilitySetting {
 
 text_setting!(DurabilitySetting);
 
-/// A setting that is one of a few words.
+/// Declares a setting whose value is one of a fixed set of keywords.
 macro_rules! word_setting {
     ($(#[doc = $doc:literal])+ $type:ident { $($variant:ident = $text:literal),+ $(,)? }) => {
         $(#[doc = $doc])+
@@ -206,7 +206,7 @@ macro_rules! word_setting {
             fn from_str(text: &str) -> Result<Self, String> {
                 match text.to_ascii_lowercase().as_str() {
                     $($text => Ok(Self::$variant),)+
-                    _ => Err(format!("`{text}` is none of {}", [$($text),+].join(", "))),
+                    _ => Err(format!("`{text}` is not one of {}", [$($text),+].join(", "))),
                 }
             }
         }
@@ -222,21 +222,21 @@ macro_rules! word_setting {
 }
 
 word_setting! {
-    /// The least severe kind of line that is logged.
+    /// The lowest severity that is logged.
     LogLevel { Error = "error", Warn = "warn", Info = "info", Debug = "debug", Trace = "trace" }
 }
 
 word_setting! {
-    /// How a log line looks.
+    /// The format of log lines.
     LogFormat { Text = "text", Json = "json" }
 }
 
-/// Origins as browsers send them: scheme, host and port, nothing else.
+/// The allowed origins, in the form that browsers send: scheme, host and port only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<String>")]
 pub struct Origins(Vec<String>);
 
-/// How an origin ends that is allowed with every port.
+/// The suffix that allows an origin on any port.
 const ANY_PORT: &str = ":*";
 
 impl Origins {
@@ -277,7 +277,8 @@ impl Origins {
     }
 }
 
-/// Apps and extensions have schemes of their own: `capacitor`, `tauri`, `chrome-extension`.
+/// Returns whether a web app can be served from this scheme. Hybrid apps and extensions have their own, such as
+/// `capacitor`, `tauri` and `chrome-extension`.
 fn is_scheme_of_pages(scheme: &str) -> bool {
     scheme.starts_with(|c: char| c.is_ascii_alphabetic())
         && scheme
@@ -286,7 +287,7 @@ fn is_scheme_of_pages(scheme: &str) -> bool {
         && !matches!(scheme, "ws" | "wss" | "file")
 }
 
-/// An origin or a host, less the port that it may end with.
+/// Strips the port, if any, from an origin or host.
 pub(crate) fn without_port(address: &str) -> &str {
     match address.rsplit_once(':') {
         Some((rest, port)) if port.parse::<u16>().is_ok() => rest,
@@ -294,7 +295,7 @@ pub(crate) fn without_port(address: &str) -> &str {
     }
 }
 
-/// In lower case, and without the port that the scheme has anyway.
+/// Converts an origin to lower case and strips the scheme's default port, as browsers do.
 fn as_browsers_send(origin: &str) -> String {
     let origin = origin.to_ascii_lowercase();
     let port = match origin.split_once(':') {
@@ -314,7 +315,7 @@ impl TryFrom<Vec<String>> for Origins {
 }
 
 impl Setting for Origins {
-    /// Separated by commas.
+    /// Parses a comma-separated list.
     fn from_text(text: &str) -> Result<Self, String> {
         Self::new(list(text))
     }
@@ -324,7 +325,7 @@ impl Setting for Origins {
     }
 }
 
-/// What stands between the commas.
+/// Splits a comma-separated list, dropping empty items.
 pub(super) fn list(text: &str) -> Vec<String> {
     let words = text.split(',').map(str::trim);
     let words = words.filter(|word| !word.is_empty());

@@ -1,5 +1,5 @@
-//! The `Accept` header of `/v1/api/sql`. Options for the response are parameters of the media type, because older servers
-//! ignore those and browsers send the header without CORS permission.
+//! Parses the `Accept` header of `/v1/api/sql`. Response options are media type parameters, because older servers
+//! ignore those and browsers can send the header without CORS permission.
 
 use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
@@ -7,7 +7,7 @@ use kalam_link_core::{BytesEncoding, ErrorCode};
 
 use super::Failure;
 
-/// Each media range with its parameters, in order.
+/// Returns each media range with its parameters, in order.
 pub(super) fn media_ranges(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     headers
         .get_all(ACCEPT)
@@ -16,7 +16,7 @@ pub(super) fn media_ranges(headers: &HeaderMap) -> impl Iterator<Item = &str> {
         .flat_map(|list| list.split(','))
 }
 
-/// The first `bytes` parameter, as in `application/json; bytes=base64`.
+/// Returns the encoding in the first `bytes` parameter, as in `application/json; bytes=base64`.
 pub(super) fn bytes_encoding(headers: &HeaderMap) -> Result<BytesEncoding, Failure> {
     let requested = media_ranges(headers)
         .flat_map(|range| range.split(';').skip(1))

@@ -1,5 +1,5 @@
-//! `/v1/api/auth/*`. Tokens go out in the body and as cookies; the cookies are taken by these routes only, so that no
-//! other page makes a browser run statements.
+//! The `/v1/api/auth/*` routes. Tokens are returned both in the body and as cookies. Only these routes accept the
+//! cookies, which prevents cross-site request forgery of SQL statements.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ use crate::metrics::Metrics;
 pub(super) const ACCESS_COOKIE: &str = "kalamdb_access";
 pub(super) const REFRESH_COOKIE: &str = "kalamdb_refresh";
 
-/// State of the routes.
+/// The state of the auth routes.
 #[derive(Clone)]
 pub(crate) struct AuthState {
     pub auth: Arc<Auth>,
@@ -40,13 +40,13 @@ pub(crate) struct AuthState {
     pub reach: Reach,
 }
 
-/// Trades user name and password for tokens.
+/// Logs in with a user name and password, and returns an access token and a refresh token.
 #[utoipa::path(post, path = "/v1/api/auth/login", tag = "auth", request_body = openapi::LoginRequest, responses(
     (status = 200, body = openapi::LoginResponse),
     (status = 400, body = openapi::AuthError),
     (status = 401, body = openapi::AuthError),
-    (status = 403, body = openapi::AuthError, description = "the page that asks is of an origin that is not allowed"),
-    (status = 429, body = openapi::AuthError, description = "account_locked: wait for the time in Retry-After"),
+    (status = 403, body = openapi::AuthError, description = "the request's origin is not allowed"),
+    (status = 429, body = openapi::AuthError, description = "account_locked: retry after the delay in Retry-After"),
 ))]
 pub(crate) async fn login(
     State(state): State<AuthState>,
@@ -54,7 +54,8 @@ pub(crate) async fn login(
     request: Request,
 ) -> Response {
     let (parts, mut body) = request.into_parts();
-    // Any page that its user looks at could lock accounts by wrong passwords, or log the browser in as somebody else.
+    // Without an origin check, any website could lock accounts with wrong passwords or log the browser in as someone
+    // else.
     if let Err(failure) = check_page(&parts.headers, &state.origins, state.reach) {
         return failure.answer_auth();
     }
@@ -72,13 +73,13 @@ pub(crate) async fn login(
     answer_session(&state, session)
 }
 
-/// Exchanges the token of an OIDC provider for a session that can be refreshed.
+/// Exchanges an OIDC provider's token for a refreshable session.
 #[utoipa::path(post, path = "/v1/api/auth/exchange", tag = "auth", security(("bearer" = [])), responses(
     (status = 200, body = openapi::LoginResponse),
     (status = 401, body = openapi::AuthError),
     (status = 403, body = openapi::AuthError, description = "the provider lacks `allow_exchange`, or the origin is not allowed"),
-    (status = 429, body = openapi::AuthError, description = "wait for the time in Retry-After"),
-    (status = 503, body = openapi::AuthError, description = "the keys of the provider cannot be fetched"),
+    (status = 429, body = openapi::AuthError, description = "retry after the delay in Retry-After"),
+    (status = 503, body = openapi::AuthError, description = "the provider's keys cannot be fetched"),
 ))]
 pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap) -> Response {
     // The response sets cookies, so the origin is checked as for a login.
@@ -98,7 +99,7 @@ pub(crate) async fn exchange(State(state): State<AuthState>, headers: HeaderMap)
     answer_session(&state, session)
 }
 
-/// Trades a refresh token for new tokens. A refresh token that was used before ends its session.
+/// Exchanges a refresh token for new tokens. Reusing a refresh token revokes its session.
 #[utoipa::path(post, path = "/v1/api/auth/refresh", tag = "auth",
     security(("bearer" = []), ("refresh_cookie" = [])),
     responses(
@@ -114,7 +115,7 @@ pub(crate) async fn refresh(State(state): State<AuthState>, headers: HeaderMap) 
     answer_session(&state, session)
 }
 
-/// Ends the session of an access or refresh token.
+/// Revokes the session of an access or refresh token.
 #[utoipa::path(post, path = "/v1/api/auth/logout", tag = "auth",
     security(("bearer" = []), ("refresh_cookie" = []), ("access_cookie" = [])),
     responses(
@@ -139,7 +140,7 @@ pub(crate) async fn logout(State(state): State<AuthState>, headers: HeaderMap) -
     }
 }
 
-/// The account of an access token, an API key or a provider's token.
+/// Returns the account that an access token, API key or OIDC token belongs to.
 #[utoipa::path(get, path = "/v1/api/auth/me", tag = "auth",
     security(("bearer" = []), ("access_cookie" = [])),
     responses(
@@ -164,7 +165,7 @@ pub(crate) async fn me(State(state): State<AuthState>, headers: HeaderMap) -> Re
     }
 }
 
-/// Whether the server waits for a first password: never, `root` has one from the first start on.
+/// Reports whether the server needs initial setup. It never does, because `root` gets a password at the first start.
 #[utoipa::path(get, path = "/v1/api/auth/status", tag = "auth", responses((status = 200, body = openapi::AuthStatus)))]
 pub(crate) async fn status() -> Response {
     json(
@@ -173,7 +174,7 @@ pub(crate) async fn status() -> Response {
     )
 }
 
-/// For clients that ask a new server for its first password.
+/// Always fails with 409. Exists for clients that try to set the initial password of a new server.
 #[utoipa::path(post, path = "/v1/api/auth/setup", tag = "auth", responses((status = 409, body = openapi::AuthError)))]
 pub(crate) async fn setup() -> Response {
     Failure::new(
@@ -184,7 +185,7 @@ pub(crate) async fn setup() -> Response {
     .answer_auth()
 }
 
-/// The token of a request: the Bearer one, else the first of these cookies that is there.
+/// Returns the request's Bearer token or, without an `Authorization` header, the first of `cookies` that is present.
 fn token<'a>(headers: &'a HeaderMap, cookies: &[&str]) -> Result<&'a str, Failure> {
     match authorization(headers) {
         Some(Authorization::Bearer(token)) => Ok(token),
@@ -267,6 +268,6 @@ fn set_cookie(response: &mut Response, name: &str, value: &str, max_age_s: u64, 
     let cookie = format!(
         "{name}={value}; Path=/v1/api/auth; Max-Age={max_age_s}; HttpOnly; SameSite=Strict{secure}"
     );
-    let cookie = HeaderValue::try_from(cookie).expect("a token is base64 and dots");
+    let cookie = HeaderValue::try_from(cookie).expect("a token contains only base64 and dots");
     response.headers_mut().append(SET_COOKIE, cookie);
 }

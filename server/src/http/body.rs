@@ -1,4 +1,4 @@
-//! Reads request bodies within limits of size and time.
+//! Reads request bodies, enforcing size and time limits.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::Failure;
 
-/// What a request body may take.
+/// The size and time limits of a request body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyLimits {
     pub bytes_max: usize,
@@ -32,7 +32,7 @@ impl BodyLimits {
         parse(&self.text(headers, body).await?)
     }
 
-    /// Reads a JSON body, to be [parsed](parse).
+    /// Reads a JSON body without [parsing](parse) it.
     pub(crate) async fn text(
         self,
         headers: &HeaderMap,
@@ -42,7 +42,7 @@ impl BodyLimits {
         self.read(headers, body).await
     }
 
-    /// Reads the whole body, or as much of it as shows that it is too large.
+    /// Reads the whole body. Stops as soon as the body is known to be too large.
     async fn read(
         self,
         headers: &HeaderMap,
@@ -52,7 +52,7 @@ impl BodyLimits {
         if let Some(result) = soon(reading.as_mut()).await {
             return result;
         }
-        // Boxed, so that requests whose body is there have no room for a timer.
+        // Boxed, so that the timer does not enlarge the future of requests whose body has already arrived.
         match Box::pin(tokio::time::timeout(self.timeout, reading)).await {
             Ok(result) => result,
             Err(_) => Err(Failure::new(
@@ -99,12 +99,12 @@ impl BodyLimits {
     }
 
     fn too_large(self) -> Failure {
-        let message = format!("the request body has more than {} bytes", self.bytes_max);
+        let message = format!("the request body is larger than {} bytes", self.bytes_max);
         Failure::new(ErrorCode::BodyTooLarge, message)
     }
 }
 
-/// Parses a body. Fields that are not known are let pass.
+/// Parses a JSON body. Unknown fields are ignored, unless `T` rejects them.
 pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Failure> {
     serde_json::from_slice(text).map_err(|error| {
         Failure::new(
@@ -114,8 +114,8 @@ pub(super) fn parse<T: DeserializeOwned>(text: &[u8]) -> Result<T, Failure> {
     })
 }
 
-/// What `future` gives at once or when its task runs next. Most bodies come with their head, and the connection hands
-/// them over once it was asked for them: they need no timer.
+/// Polls `future` at most twice, yielding in between. Most bodies arrive together with their headers and are ready on
+/// the second poll, so they need no timer.
 async fn soon<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
     let mut asked = false;
     poll_fn(|context| match future.as_mut().poll(context) {
@@ -134,12 +134,8 @@ async fn next_data(
     body: &mut (impl HttpBody<Data = Bytes> + Unpin),
 ) -> Result<Option<Bytes>, Failure> {
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| {
-            Failure::new(
-                ErrorCode::InvalidInput,
-                "the request body ended before its announced end",
-            )
-        })?;
+        let frame = frame
+            .map_err(|_| Failure::new(ErrorCode::InvalidInput, "the request body is incomplete"))?;
         if let Ok(data) = frame.into_data() {
             return Ok(Some(data));
         }
@@ -147,8 +143,8 @@ async fn next_data(
     Ok(None)
 }
 
-/// Bodies are JSON whatever simple clients call them (`curl -d` says `application/x-www-form-urlencoded`); what is
-/// certainly something else is refused with a message that says so.
+/// Accepts the content types that simple clients use for JSON (`curl -d` sends `application/x-www-form-urlencoded`).
+/// Rejects other types with a specific message.
 fn check_content_type(headers: &HeaderMap) -> Result<(), Failure> {
     const LENIENT: [&str; 4] = [
         "application/json",

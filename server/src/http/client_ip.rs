@@ -1,4 +1,4 @@
-//! From which address a client asks, also through proxies.
+//! Determines a client's IP address, following `X-Forwarded-For` through trusted proxies.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,12 +8,14 @@ use crate::config::Proxies;
 
 pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
-/// The client of a request that came from `peer`. Each proxy adds the address that asked it to the end of
-/// `X-Forwarded-For`, so what stands before the first address that is no proxy's may be made up. The port is 0 if a proxy
-/// names the client.
+/// Returns the client address of a request received from `peer`.
+///
+/// Each proxy appends its own peer to `X-Forwarded-For`. The header is therefore read from right to left, up to the
+/// first address that is not a trusted proxy; anything further left may be forged. The port is 0 if the address comes
+/// from the header.
 pub(super) fn client(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -> SocketAddr {
     if !proxies.contains(peer.ip()) {
-        // Without a look at the headers: most requests are answered in microseconds.
+        // Skip the header lookup, which is measurable when a request takes microseconds.
         return peer;
     }
     let lines = headers.get_all(FORWARDED_FOR).into_iter().rev();
@@ -27,7 +29,7 @@ pub(super) fn client(peer: SocketAddr, headers: &HeaderMap, proxies: &Proxies) -
     client
 }
 
-/// Some proxies add the port.
+/// Parses one address of the header. Some proxies include a port.
 fn address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?.trim();
     let with_port = || text.parse().ok().map(|address: SocketAddr| address.ip());

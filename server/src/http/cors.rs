@@ -1,5 +1,5 @@
-//! Which pages of browsers may send requests: the configured origins and, while the server listens on a loopback
-//! address, every page of a loopback host. Never `*`.
+//! CORS and origin checks. The configured origins are allowed, and so is every loopback origin while the server listens
+//! on a loopback address. The wildcard `*` is never used.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::config::{Origins, without_port};
 
 const PREFLIGHT_SECONDS: u64 = 600;
 
-/// What a browser knows of the page that sends a request, also where a proxy has changed the host.
+/// The header in which a browser says whether a request is same-origin. It is reliable even if a proxy rewrites `Host`.
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 pub(crate) fn layer(origins: Origins, reach: Reach) -> CorsLayer {
@@ -37,8 +37,8 @@ pub(crate) fn is_allowed(origin: &str, origins: &Origins, reach: Reach) -> bool 
     origins.contains(origin) || (reach == Reach::Loopback && is_loopback_page(origin))
 }
 
-/// Refuses a request that a browser sends for a page which may not be here. CORS keeps the answer from such a page, and
-/// not the request from the server.
+/// Rejects a browser request from a disallowed origin. CORS alone only hides the response from that origin; it does not
+/// stop the request from being executed.
 pub(crate) fn check_page(
     headers: &HeaderMap,
     origins: &Origins,
@@ -78,7 +78,7 @@ fn is_loopback_page(origin: &str) -> bool {
     {
         return address.parse().is_ok_and(|ip: Ipv6Addr| ip.is_loopback());
     }
-    // Browsers take every name below `localhost` to this machine, whatever a name server says.
+    // Browsers resolve every subdomain of `localhost` to this machine, regardless of DNS.
     let name = host.to_ascii_lowercase();
     name == "localhost"
         || name.ends_with(".localhost")

@@ -1,5 +1,7 @@
-//! What a client still sends when its request is already answered. A connection that ends with unread bytes is reset,
-//! and the reset may overtake the answer: so the rest of the body is read and thrown away first, within bounds.
+//! Drains the unread part of a request body before the response is sent.
+//!
+//! Closing a TCP connection with unread data resets it, and the reset can reach the client before the response does.
+//! The rest of the body is therefore read and discarded first, within size and time limits.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,31 +18,33 @@ use parking_lot::Mutex;
 
 use super::body::BodyLimits;
 
-/// A body that is refused for its size is read on up to this many times the limit.
+/// At most this multiple of the body size limit is drained.
 const DISCARD_FACTOR: usize = 4;
 
-/// A client that is silent for so long waits for its answer.
+/// A client that sends nothing for this long is assumed to be waiting for the response.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// A request body that its route reads and of which the edge keeps hold.
+/// A request body shared between its handler and the middleware, which drains whatever the handler leaves unread.
 #[derive(Clone)]
 pub(super) struct Unread(Arc<Mutex<Reading>>);
 
+/// A body and how far it has been read.
 struct Reading {
     body: Body,
     state: State,
 }
 
+/// The read state of a body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The client sends nothing until the first read asks for it: `Expect: 100-continue`.
+    /// The client sent `Expect: 100-continue` and sends nothing until the first read.
     Withheld,
     Open,
     Ended,
 }
 
 impl Unread {
-    /// Keeps hold of the body; none if there is none.
+    /// Replaces the request's body with a shared one and returns a handle to it. Returns `None` if the body is empty.
     pub(super) fn of(request: &mut Request) -> Option<Self> {
         if request.body().is_end_stream() {
             return None;
@@ -61,7 +65,7 @@ impl Unread {
         Some(unread)
     }
 
-    /// Reads what is left, unless the client waits to be asked for it.
+    /// Drains the rest of the body, unless the client is still waiting for `100 Continue`.
     pub(super) async fn discard(mut self, limits: BodyLimits) {
         let state = self.0.lock().state;
         if state == State::Open {
@@ -70,7 +74,7 @@ impl Unread {
     }
 }
 
-/// Reads what is left of a body, which for one that was read whole is nothing.
+/// Reads and discards the rest of a body, if any.
 pub(super) async fn discard(body: &mut (impl HttpBody<Data = Bytes> + Unpin), limits: BodyLimits) {
     let bytes_max = limits.bytes_max.saturating_mul(DISCARD_FACTOR);
     let discarding = async {
@@ -81,7 +85,7 @@ pub(super) async fn discard(body: &mut (impl HttpBody<Data = Bytes> + Unpin), li
             bytes += frame.data_ref().map_or(0, Bytes::len);
         }
     };
-    // Whoever has not sent it by then is answered all the same.
+    // On a timeout, the response is sent anyway.
     let _ = tokio::time::timeout(limits.timeout, discarding).await;
 }
 

@@ -1,4 +1,4 @@
-//! Errors as answers: the envelope of `/v1/api/sql`, and the smaller forms of `/v1/api/auth/*` and `/v1/api/topics/*`.
+//! Error responses: the envelope of `/v1/api/sql`, and the smaller formats of `/v1/api/auth/*` and `/v1/api/topics/*`.
 
 use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -9,24 +9,24 @@ use kalam_link_core::{ErrorCode, ServerError};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// Headers of a usual answer, those of the edge included.
+/// The number of headers in a typical response, including those that the middleware adds.
 const HEADERS: usize = 3;
 
-/// Why a request is refused before, or without, any statement.
+/// An error that rejects a request outside of statement execution. It can be rendered in the format of any route.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub error: ServerError,
-    /// `error` in answers of `/v1/api/auth/*`; follows from the code unless it is given.
+    /// The `error` field of `/v1/api/auth/*` responses. If unset, it is derived from the error code.
     pub word: Option<&'static str>,
     pub retry_after_s: Option<u64>,
 }
 
-/// Why a request about a topic failed.
+/// The error response of the topic routes.
 #[derive(Serialize, utoipa::ToSchema)]
 pub(crate) struct TopicError {
-    /// A sentence.
+    /// A human-readable message.
     error: String,
-    /// `FORBIDDEN`, or a code of `/v1/api/sql`: `NOT_FOUND`, `INTERNAL_ERROR`, …
+    /// `FORBIDDEN`, or an error code of `/v1/api/sql` such as `NOT_FOUND` or `INTERNAL_ERROR`.
     code: String,
 }
 
@@ -55,7 +55,7 @@ impl Failure {
         self
     }
 
-    /// In the form that the routes at `path` have.
+    /// Renders the error in the format of the route at `path`.
     pub(crate) fn answer_at(self, path: &str) -> Response {
         if path.starts_with("/v1/api/auth/") {
             self.answer_auth()
@@ -66,7 +66,7 @@ impl Failure {
         }
     }
 
-    /// As `/v1/api/sql` answers.
+    /// Renders the error in the format of `/v1/api/sql`.
     pub(crate) fn answer_sql(self, took_ms: f64) -> Response {
         let (status, retry_after_s) = (self.status(), self.retry_after_s);
         let envelope: SqlResponse<Box<RawValue>> = SqlResponse {
@@ -78,7 +78,7 @@ impl Failure {
         with_headers(json(status, &envelope), retry_after_s)
     }
 
-    /// As `/v1/api/auth/*` answer.
+    /// Renders the error in the format of `/v1/api/auth/*`.
     pub(crate) fn answer_auth(self) -> Response {
         let body = AuthError {
             error: self.word().to_owned(),
@@ -87,7 +87,7 @@ impl Failure {
         with_headers(json(self.status(), &body), self.retry_after_s)
     }
 
-    /// As `/v1/api/topics/*` answer.
+    /// Renders the error in the format of `/v1/api/topics/*`.
     pub(crate) fn answer_topics(self) -> Response {
         let code = match self.error.code {
             ErrorCode::PermissionDenied => "FORBIDDEN",
@@ -126,7 +126,7 @@ impl Failure {
     }
 }
 
-/// HTTP status of an answer with this code.
+/// Returns the HTTP status for an error code.
 pub(crate) fn status_of(code: ErrorCode) -> StatusCode {
     StatusCode::from_u16(code.http_status()).expect("every code has a status from 400 to 503")
 }
@@ -145,20 +145,20 @@ fn with_headers(mut response: Response, retry_after_s: Option<u64>) -> Response 
     response
 }
 
-/// A JSON answer that no cache keeps.
+/// Builds a JSON response with `Cache-Control: no-store`.
 pub(crate) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     json_answer(status, json_text(body, 256).into())
 }
 
-/// The text of a body of about `bytes`.
+/// Serializes a body whose size is expected to be about `bytes`.
 pub(crate) fn json_text(body: &impl Serialize, bytes: usize) -> Vec<u8> {
     let mut text = Vec::with_capacity(bytes);
     serde_json::to_writer(&mut text, body)
-        .expect("the types of answers have string keys and memory does not fail");
+        .expect("response types have string keys, and writing to memory cannot fail");
     text
 }
 
-/// [`json`], for a body that is written already.
+/// Builds a response as [`json`] does, from a body that is already serialized.
 pub(crate) fn json_answer(status: StatusCode, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;

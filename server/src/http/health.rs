@@ -1,4 +1,4 @@
-//! Whether the server lives, is ready, and which version it is.
+//! The liveness, readiness and version routes.
 
 use std::sync::Arc;
 
@@ -13,23 +13,23 @@ use super::error::json;
 use super::openapi;
 use crate::shutdown::Lifecycle;
 
-/// State of the health routes.
+/// The state of the health routes.
 #[derive(Clone)]
 pub(crate) struct HealthState {
     pub engine: Arc<Engine>,
     pub lifecycle: Lifecycle,
 }
 
-/// The process answers.
+/// Liveness probe: succeeds while the process is responsive.
 #[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "alive")))]
 pub(crate) async fn livez() -> Response {
     json(StatusCode::OK, &object!({"status": "ok"}))
 }
 
-/// The server takes reads and writes.
+/// Readiness probe: succeeds while the server accepts reads and writes.
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "ready"),
-    (status = 503, description = "stopping, or the storage does not accept writes"),
+    (status = 503, description = "shutting down, or the storage does not accept writes"),
 ))]
 pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
     let status = if state.lifecycle.is_stopping() {
@@ -47,13 +47,13 @@ pub(crate) async fn readyz(State(state): State<HealthState>) -> Response {
     json(code, &object!({"status": status}))
 }
 
-/// Version and state, for people and old clients.
+/// Returns the server's version and status.
 #[utoipa::path(get, path = "/health", tag = "health", responses((status = 200, body = openapi::HealthResponse)))]
 pub(crate) async fn health() -> Response {
     describe()
 }
 
-/// The same as `/health`.
+/// Alias of `/health`.
 #[utoipa::path(get, path = "/v1/api/healthcheck", tag = "health", responses(
     (status = 200, body = openapi::HealthResponse),
 ))]

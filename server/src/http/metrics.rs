@@ -1,5 +1,5 @@
-//! `/metrics`: for the configured token or an admin. Open if no token is configured and only this machine reaches the
-//! server, unless the request says that a proxy passed it on.
+//! The `/metrics` route. It requires the configured token or an administrator's token. It is open only if no token is
+//! configured, the server is reachable only from this machine, and the request has no forwarding header.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::auth::Auth;
 use crate::auth::credentials::{Authorization, authorization};
 use crate::metrics::Metrics;
 
-/// State of the route.
+/// The state of the metrics route.
 #[derive(Clone)]
 pub(crate) struct MetricsState {
     pub engine: Arc<Engine>,
@@ -28,7 +28,7 @@ pub(crate) struct MetricsState {
     pub reach: Reach,
 }
 
-/// Metrics in the text format of Prometheus.
+/// Returns metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", tag = "health", security((), ("bearer" = [])), responses(
     (status = 200, description = "Prometheus text", content_type = "text/plain"),
     (status = 401, body = super::openapi::SqlResponse),
@@ -47,7 +47,7 @@ pub(crate) async fn show(State(state): State<MetricsState>, headers: HeaderMap) 
 }
 
 async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure> {
-    // Of a proxy that `server.behind_proxy` does not tell of.
+    // Detects a proxy that the operator did not declare with `server.behind_proxy`.
     let is_forwarded = headers.contains_key(FORWARDED) || headers.contains_key(FORWARDED_FOR);
     if state.reach == Reach::Loopback && state.token.is_none() && !is_forwarded {
         return Ok(());
@@ -55,7 +55,7 @@ async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure>
     let Some(Authorization::Bearer(given)) = authorization(headers) else {
         return Err(Failure::new(
             ErrorCode::MissingAuthorization,
-            "metrics need a Bearer token",
+            "reading metrics requires a Bearer token",
         ));
     };
     let is_token = state
@@ -75,7 +75,7 @@ async fn check(state: &MetricsState, headers: &HeaderMap) -> Result<(), Failure>
     } else {
         Err(Failure::new(
             ErrorCode::PermissionDenied,
-            "permission denied: metrics are for admins",
+            "permission denied: only administrators can read metrics",
         ))
     }
 }

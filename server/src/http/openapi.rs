@@ -1,6 +1,7 @@
-//! The OpenAPI description: the routes describe themselves, the bodies are mirrored here.
+//! The OpenAPI document. Routes carry their own annotations, and this module has the schemas of the bodies.
 //!
-//! The types of the bodies are link-core's, which knows nothing of OpenAPI; a test compares the field names.
+//! The real body types are in link-core, which does not depend on OpenAPI tooling. They are mirrored here, and a test
+//! compares the field names.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,16 +16,16 @@ use utoipa::openapi::{ComponentsBuilder, InfoBuilder, OpenApi, OpenApiBuilder};
 use super::auth::{ACCESS_COOKIE, REFRESH_COOKIE};
 use super::error::json;
 
-/// The description, made once the router is complete.
+/// The OpenAPI document, set once the router is complete.
 pub(crate) type Description = Arc<OnceLock<OpenApi>>;
 
-/// What is not said by a route.
+/// Returns the parts of the document that belong to no route: the title and the security schemes.
 pub(crate) fn base() -> OpenApi {
     let info = InfoBuilder::new()
         .title("KalamDB")
         .version(env!("CARGO_PKG_VERSION"))
         .description(Some(
-            "SQL over HTTP. Cells, error codes and limits: docs/reference.",
+            "SQL over HTTP. See docs/api and docs/reference for value encodings, error codes and limits.",
         ))
         .build();
     let cookie = |name: &str| SecurityScheme::ApiKey(ApiKey::Cookie(ApiKeyValue::new(name)));
@@ -46,7 +47,7 @@ pub(crate) fn base() -> OpenApi {
         .build()
 }
 
-/// This description.
+/// Returns this OpenAPI document.
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "health", responses(
     (status = 200, description = "OpenAPI 3.1", content_type = "application/json"),
 ))]
@@ -54,46 +55,46 @@ pub(crate) async fn show(State(description): State<Description>) -> Response {
     json(StatusCode::OK, &description.get())
 }
 
-/// Statements and what they need.
+/// SQL statements and their parameters.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct SqlRequest {
-    /// One statement or several, separated by `;`.
+    /// One or more statements, separated by `;`.
     sql: String,
-    /// Values of `$1`, `$2`, …: cells as results have them.
+    /// Values for `$1`, `$2` and so on, encoded like the values in results.
     params: Option<Vec<Json>>,
-    /// Namespace of names without one.
+    /// The namespace of unqualified names.
     namespace_id: Option<String>,
-    /// A repeated write with the same id returns the first answer.
+    /// An idempotency key. Retrying a write with the same id returns the first result.
     request_id: Option<String>,
 }
 
-/// The envelope of every answer.
+/// The envelope of every SQL response.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct SqlResponse {
     /// `success` or `error`.
     status: String,
-    /// One per statement, in order; those before the failed one if there is an error.
+    /// One result per statement, in order. After an error, only the results of the statements before the failed one.
     results: Vec<QueryResult>,
-    /// Milliseconds.
+    /// The elapsed time in milliseconds.
     took: f64,
     error: Option<ServerError>,
 }
 
-/// What one statement gave.
+/// The result of one statement.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct QueryResult {
     schema: Option<Vec<Field>>,
-    /// Positional, in the order of `schema`.
+    /// The rows, each an array of values in the order of `schema`.
     rows: Option<Vec<Vec<Json>>>,
-    /// Rows in `rows`, or rows that a write touched.
+    /// The number of rows returned, or the number of rows affected by a write.
     row_count: u64,
     message: Option<String>,
-    /// Whose rows the statement worked on.
+    /// The user that the statement ran as.
     as_user: String,
-    /// Always false: a result that would be cut is an error.
+    /// Always false. A result that exceeds a limit is an error and is never truncated.
     truncated: bool,
 }
 
@@ -102,34 +103,34 @@ pub(crate) struct QueryResult {
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct Field {
     name: String,
-    /// `BigInt`, `Text`, `{"Decimal":{"precision":10,"scale":2}}`, …
+    /// The column type, such as `BigInt`, `Text` or `{"Decimal":{"precision":10,"scale":2}}`.
     data_type: Json,
     index: u32,
-    /// `pk`, `nn`, …
+    /// Column flags, such as `pk` (primary key) and `nn` (not null).
     flags: Option<Vec<String>>,
 }
 
-/// Why a request failed.
+/// The error of a failed request.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct ServerError {
-    /// Stable; the HTTP status follows from it.
+    /// A stable error code. It determines the HTTP status.
     code: String,
     message: String,
     details: Option<String>,
     hint: Option<String>,
 }
 
-/// User name and password.
+/// A user name and password.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct LoginRequest {
-    /// `username` is taken too.
+    /// The user name. `username` is accepted as an alias.
     user: String,
     password: String,
 }
 
-/// An account as its owner sees it.
+/// The details of an account.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct UserInfo {
@@ -138,27 +139,27 @@ pub(crate) struct UserInfo {
     /// `user`, `service`, `dba` or `system`.
     role: String,
     email: Option<String>,
-    /// RFC 3339.
+    /// An RFC 3339 timestamp.
     created_at: String,
-    /// RFC 3339.
+    /// An RFC 3339 timestamp.
     updated_at: String,
 }
 
-/// Tokens.
+/// The account and the tokens of a session.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct LoginResponse {
     user: UserInfo,
     admin_ui_access: bool,
-    /// RFC 3339.
+    /// The expiry of the access token, as an RFC 3339 timestamp.
     expires_at: String,
     access_token: String,
     refresh_token: String,
-    /// RFC 3339.
+    /// The expiry of the refresh token, as an RFC 3339 timestamp.
     refresh_expires_at: String,
 }
 
-/// The account of a token.
+/// The account that a token belongs to.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct MeResponse {
@@ -166,23 +167,23 @@ pub(crate) struct MeResponse {
     admin_ui_access: bool,
 }
 
-/// Why an auth request failed.
+/// The error response of the auth routes.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct AuthError {
-    /// `unauthorized`, `account_locked`, `forbidden`, `already_configured`, …
+    /// An error code, such as `unauthorized`, `account_locked`, `forbidden` or `already_configured`.
     error: String,
     message: String,
 }
 
-/// A sentence.
+/// A human-readable confirmation.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct Message {
     message: String,
 }
 
-/// Whether the server waits for a first password.
+/// Whether the server needs initial setup.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct AuthStatus {
@@ -190,7 +191,7 @@ pub(crate) struct AuthStatus {
     message: String,
 }
 
-/// Version and state.
+/// The server's version and status.
 #[derive(ToSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 pub(crate) struct HealthResponse {

@@ -1,5 +1,7 @@
-//! Connections: accepts them, bounds what an unknown peer may cost, and ends them in order. One that becomes a WebSocket
-//! stays one connection to the limits, the metrics and the stop of the server.
+//! Accepts connections, limits the resources that an unauthenticated peer can use, and shuts connections down
+//! gracefully.
+//!
+//! A connection that is upgraded to a WebSocket still counts as the same connection for limits, metrics and shutdown.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,27 +26,27 @@ use crate::open_file_limit::connections_max;
 use crate::shutdown::{Lifecycle, Signal};
 use crate::ws::Opening;
 
-/// How long a peer may leave sent bytes unacknowledged or keep its window closed: a client that stops reading would
-/// otherwise hold its result for ever.
+/// The `TCP_USER_TIMEOUT`: how long a peer may leave data unacknowledged or keep its receive window closed. Without it,
+/// a client that stops reading would keep its result in memory forever.
 #[cfg(target_os = "linux")]
 const UNREAD_MS_MAX: libc::c_uint = 60_000;
 
-/// What connections that came while the server was stopping get to read their 503.
+/// How long connections accepted during shutdown get to read their 503.
 const LATE_GRACE: Duration = Duration::from_secs(1);
 
-/// Pause after a failed accept: the usual cause is that there are no file descriptors left.
+/// The pause after a failed accept, which usually means that the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Who asks: the other end of a connection, or whom a trusted proxy there names.
+/// The client's address: the remote end of the connection, or the address that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer(pub SocketAddr);
 
-/// Where a request leaves the socket that its connection becomes.
+/// The slot in which the upgrade handler leaves a pending WebSocket for the connection's task to pick up.
 #[derive(Clone, Default)]
 pub(crate) struct Handover(Arc<Mutex<Option<(OnUpgrade, Opening)>>>);
 
 impl Handover {
-    /// The answer to the request must say that the protocol changes.
+    /// Stores the pending WebSocket. The handler must then respond with `101 Switching Protocols`.
     pub(crate) fn put(&self, on_upgrade: OnUpgrade, opening: Opening) {
         *self.0.lock() = Some((on_upgrade, opening));
     }
@@ -62,7 +64,7 @@ pub(crate) struct Server {
     connections: Connections,
 }
 
-/// Connections from before and from after the stop began.
+/// The connection tasks, split by whether they were accepted before (`early`) or after (`late`) shutdown began.
 #[derive(Clone, Default)]
 struct Connections {
     early: TaskTracker,
@@ -95,7 +97,7 @@ impl Server {
         }
     }
 
-    /// Refuses new requests, waits for those under way up to the drain timeout, and ends every connection.
+    /// Rejects new requests, waits up to the drain timeout for those in flight, and closes every connection.
     pub(crate) async fn stop(self) {
         self.lifecycle.stop();
         self.connections.early.close();
@@ -105,7 +107,7 @@ impl Server {
         {
             tracing::warn!(
                 connections = self.connections.early.len(),
-                "requests did not end in time and are dropped"
+                "dropping requests that did not finish within the drain timeout"
             );
         }
         self.accepting.abort();
@@ -128,6 +130,7 @@ fn protocol(config: &ServerConfig) -> http1::Builder {
     builder
 }
 
+/// The accept loop. Its semaphore enforces `server.connections_max`.
 struct Acceptor {
     listener: TcpListener,
     permits: Arc<Semaphore>,
@@ -148,7 +151,7 @@ impl Acceptor {
             match self.listener.accept().await {
                 Ok((stream, peer)) => self.serve(stream, peer, permit),
                 Err(error) => {
-                    tracing::warn!(%error, "a connection could not be accepted");
+                    tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
@@ -172,14 +175,15 @@ impl Acceptor {
         let sockets = tracker.clone();
         tracker.spawn(async move {
             if let Some(upgraded) = connection.run(stream, peer, late).await {
-                // A task of its own: it lives long, and this one has room for a whole HTTP connection.
+                // Spawn a new task, because the socket is long-lived and this task's future is large enough for a whole
+                // HTTP connection.
                 sockets.spawn(upgraded.run(open));
             }
         });
     }
 }
 
-/// A connection that counts.
+/// A guard that counts an open connection in the metrics and against the connection limit.
 struct Open {
     metrics: Arc<Metrics>,
     _permit: OwnedSemaphorePermit,
@@ -204,17 +208,18 @@ impl Drop for Open {
     }
 }
 
+/// The state needed to serve HTTP on one connection.
 struct Connection {
     front: Arc<Front>,
     protocol: Arc<http1::Builder>,
     lifecycle: Lifecycle,
 }
 
-/// A connection that is no HTTP any more.
+/// A connection that has been upgraded to a WebSocket.
 struct Upgraded {
     stream: TcpStream,
     opening: Opening,
-    /// What came behind the request.
+    /// The bytes that were already read after the upgrade request.
     read: bytes::Bytes,
 }
 
@@ -229,7 +234,8 @@ impl Upgraded {
 }
 
 impl Connection {
-    /// A dropped connection drops the request that runs on it, which cancels its statement.
+    /// Serves HTTP until the connection closes or is upgraded. A disconnect drops the running request, which cancels
+    /// its statement.
     async fn run(&self, stream: TcpStream, peer: SocketAddr, late: bool) -> Option<Upgraded> {
         let handover = Handover::default();
         let service = service_fn(|request| self.front.answer(request, Peer(peer), &handover));
@@ -244,7 +250,7 @@ impl Connection {
                 biased;
                 result = connection.as_mut() => break result,
                 Some(signal) = signals.next() => match signal {
-                    // A late connection ends with its first answer, which says `Connection: close`.
+                    // A late connection closes after its first response, which has `Connection: close`.
                     Signal::Stop if late => {}
                     Signal::Stop => connection.as_mut().graceful_shutdown(),
                     Signal::Abort => return None,
@@ -252,7 +258,7 @@ impl Connection {
             }
         };
         if let Err(error) = result {
-            tracing::debug!(%error, "a connection ended early");
+            tracing::debug!(%error, "a connection closed with an error");
             return None;
         }
         upgraded(handover.take()?).await
@@ -260,7 +266,8 @@ impl Connection {
 }
 
 async fn upgraded((on_upgrade, opening): (OnUpgrade, Opening)) -> Option<Upgraded> {
-    // The connection has ended, so this is decided; without an upgrade the socket is gone with it.
+    // The HTTP connection has finished, so this resolves immediately. If the upgrade failed, the stream is already
+    // closed.
     let upgraded = on_upgrade.await.ok()?;
     let Parts { io, read_buf, .. } = upgraded.downcast::<TokioIo<TcpStream>>().ok()?;
     Some(Upgraded {
@@ -270,10 +277,10 @@ async fn upgraded((on_upgrade, opening): (OnUpgrade, Opening)) -> Option<Upgrade
     })
 }
 
-/// Answers leave at once, and peers that are gone or do not read are noticed.
+/// Sets the TCP options that send responses without delay and detect peers that are dead or not reading.
 fn prepare(stream: &TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "TCP_NODELAY could not be set");
+        tracing::debug!(%error, "failed to set TCP_NODELAY");
     }
     bound_unread(stream);
 }
@@ -282,9 +289,10 @@ fn prepare(stream: &TcpStream) {
 fn bound_unread(stream: &TcpStream) {
     use std::os::fd::AsRawFd as _;
 
-    let size =
-        libc::socklen_t::try_from(size_of::<libc::c_uint>()).expect("an integer has a few bytes");
-    // SAFETY: the descriptor is open as long as `stream` is, and the pointer is to an integer of the given size.
+    let size = libc::socklen_t::try_from(size_of::<libc::c_uint>())
+        .expect("the size of an integer fits in `socklen_t`");
+    // SAFETY: the descriptor stays open while `stream` is borrowed, and the pointer refers to an integer of the given
+    // size.
     let result = unsafe {
         libc::setsockopt(
             stream.as_raw_fd(),
@@ -295,7 +303,7 @@ fn bound_unread(stream: &TcpStream) {
         )
     };
     if result != 0 {
-        tracing::debug!("TCP_USER_TIMEOUT could not be set");
+        tracing::debug!("failed to set TCP_USER_TIMEOUT");
     }
 }
 

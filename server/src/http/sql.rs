@@ -1,4 +1,4 @@
-//! `POST /v1/api/sql`.
+//! The `POST /v1/api/sql` route.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -30,10 +30,10 @@ use crate::statement_runner::{Answer, Statements, milliseconds, rows_bytes, take
 
 pub(super) const PATH: &str = "/v1/api/sql";
 
-/// What a proxy says about the connection that it got.
+/// The header in which a proxy reports the scheme that the client used.
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// State of the route.
+/// The state of the SQL route.
 #[derive(Clone)]
 pub(crate) struct SqlState {
     pub statements: Statements,
@@ -41,15 +41,16 @@ pub(crate) struct SqlState {
     pub bodies: BodyLimits,
 }
 
-/// Runs the statements of a request, in order, until one fails.
+/// Runs the statements of a request in order, stopping at the first failure.
 ///
-/// With `Accept: application/vnd.apache.arrow.stream` or `application/x-ndjson` a single SELECT is answered as a
-/// stream; if it fails on the way, the answer ends without its proper end.
+/// With `Accept: application/vnd.apache.arrow.stream` or `application/x-ndjson`, the result of a single SELECT is
+/// streamed. If the query fails mid-stream, the connection is closed before the body is complete.
 ///
-/// With `bytes=base64` in `Accept`, as in `application/json; bytes=base64`, BYTES columns are base64 strings.
+/// With `bytes=base64` in `Accept`, as in `application/json; bytes=base64`, BYTES values are returned as base64
+/// strings.
 #[utoipa::path(post, path = "/v1/api/sql", tag = "sql",
     security(("bearer" = []), ("basic" = [])),
-    params(("X-Request-ID" = Option<String>, Header, description = "echoed; made by the server if absent")),
+    params(("X-Request-ID" = Option<String>, Header, description = "echoed in the response; generated if absent")),
     request_body = openapi::SqlRequest,
     responses(
         (status = 200, content(
@@ -71,7 +72,7 @@ pub(crate) async fn run(
     answer(&state, &id, peer, &parts, &mut body).await
 }
 
-/// Answers a request of which only the body is still to be read.
+/// Handles a request whose headers have been read. Both the router and the fast path call it.
 pub(super) async fn answer(
     state: &SqlState,
     id: &RequestId,
@@ -107,7 +108,7 @@ pub(super) async fn answer(
     encode(statements.run(&caller, &sql, meta, running).await)
 }
 
-/// Where the client would open a WebSocket: the host that it asked, and TLS if a proxy says that it took it off.
+/// Returns the host at which the client can open a WebSocket, and whether a proxy reports that the client uses TLS.
 fn ws_origin(parts: &Parts) -> Option<WsOrigin<'_>> {
     let host = match parts.headers.get(HOST) {
         Some(host) => host.to_str().ok()?,
@@ -120,7 +121,8 @@ fn ws_origin(parts: &Parts) -> Option<WsOrigin<'_>> {
     Some(WsOrigin { host, is_secure })
 }
 
-/// The caller and the request, with its rounded parameters and the requested encoding of BYTES.
+/// Authenticates, parses and rate-limits a request. Also returns the parameters that JSON parsing rounded, and the
+/// requested encoding of BYTES.
 async fn admit(
     state: &SqlState,
     from: IpAddr,
@@ -138,10 +140,10 @@ async fn admit(
     let authorization = authorization(&parts.headers);
     let caller = state.auth.caller(authorization, from).await?;
     if parts.version < Version::HTTP_11 && stream::wanted(&parts.headers).is_some() {
-        // Its bodies end with the connection: one that breaks off would look whole (I13).
+        // An HTTP/1.0 body ends when the connection closes, so a truncated stream would look complete (I13).
         return Err(Failure::new(
             ErrorCode::Unsupported,
-            "streams need HTTP/1.1: use it, or ask for application/json",
+            "streaming requires HTTP/1.1: use it, or request application/json",
         ));
     }
     let bytes = bytes_encoding(&parts.headers)?;
@@ -179,7 +181,7 @@ async fn run_streaming(
     }
 }
 
-/// A body that is counted until it is sent.
+/// A response body that counts against `limits.unsent_answers_bytes` until it has been sent.
 struct Counted {
     text: Vec<u8>,
     _unsent: Vec<Unsent>,

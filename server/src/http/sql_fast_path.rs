@@ -1,6 +1,8 @@
-//! The first step of every request. Routing, the layers of the router and what they leave in a request are a good part
-//! of what a row by its key costs: the statements of programs go to their route directly, everything else through the
-//! router. Both ways have the same edge and the same handler.
+//! The entry point of every request, with a fast path for SQL.
+//!
+//! Routing, the router's layers and their request extensions are a significant part of the cost of a primary key
+//! lookup. SQL requests from non-browser clients therefore call their handler directly, and everything else goes
+//! through the router. Both paths use the same middleware and the same handler.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -21,7 +23,7 @@ use super::serve::{Handover, Peer};
 use super::sql::{self, SqlState};
 use crate::config::Proxies;
 
-/// Answers what connections ask.
+/// The service that sends each request to the SQL fast path or to the router.
 pub(crate) struct Front {
     pub(super) router: Router,
     pub(super) sql: SqlState,
@@ -30,7 +32,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    /// `handover` is where a request leaves the socket that its connection becomes.
+    /// Handles one request. A WebSocket upgrade leaves its pending socket in `upgrade_slot`.
     pub(crate) async fn answer(
         &self,
         mut request: Request<Incoming>,
@@ -39,7 +41,7 @@ impl Front {
     ) -> Result<Response, Infallible> {
         let peer = Peer(client(peer, request.headers(), &self.proxies));
         if is_sql_of_a_program(&request) {
-            // In memory of its own, so that a connection which waits for its next request keeps no room for it.
+            // Boxed, so that an idle keep-alive connection does not reserve memory for this future.
             return Ok(Box::pin(self.answer_sql(request, peer)).await);
         }
         request.extensions_mut().insert(peer);
@@ -52,7 +54,7 @@ impl Front {
         let passage = self.edge.enter(&parts.headers);
         let response = {
             let state = &self.sql;
-            // Pinned here: it is too large to be handed on.
+            // Pinned here, because the future is too large to move cheaply.
             let answering = pin!(sql::answer(state, &passage.id, peer, &parts, &mut body));
             self.edge.guard(sql::PATH, &passage.id, answering).await
         };
@@ -63,8 +65,8 @@ impl Front {
     }
 }
 
-/// Pages of browsers name their origin, which the router checks, and a body that waits to be asked for is the router's
-/// to ask.
+/// Returns whether a request can skip the router. Requests with `Origin` need the router's CORS layer, and requests
+/// with `Expect` need its handling of `100 Continue`.
 fn is_sql_of_a_program(request: &Request<Incoming>) -> bool {
     request.uri().path() == sql::PATH
         && request.method() == Method::POST

@@ -1,7 +1,7 @@
-//! Answers of one SELECT as a stream: Arrow IPC, or a JSON row a line.
+//! Streams the result of a single SELECT, as Arrow IPC or as newline-delimited JSON.
 //!
-//! An error after the first byte ends the connection without the end of the body, and an Arrow stream without its end
-//! mark, so that nobody takes a cut result for a whole one (I13).
+//! After the first byte, an error closes the connection without the final chunk and without Arrow's end-of-stream
+//! marker. A client therefore cannot mistake a truncated result for a complete one (I13).
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use kalam_query::{RowStream, ndjson_rows};
 use super::accept::media_ranges;
 use crate::metrics::{Metrics, RunningSql};
 
-/// How the rows are written.
+/// The encoding of a streamed result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     Arrow,
@@ -36,7 +36,8 @@ impl Format {
     }
 }
 
-/// The stream format that the client asks for, if it asks for one: the first in its list.
+/// Returns the first streaming format in the `Accept` header, or `None` if there is none or `application/json` comes
+/// first.
 pub(crate) fn wanted(headers: &HeaderMap) -> Option<Format> {
     for range in media_ranges(headers) {
         let essence = range.split(';').next().unwrap_or_default().trim();
@@ -52,19 +53,20 @@ pub(crate) fn wanted(headers: &HeaderMap) -> Option<Format> {
     None
 }
 
-/// A stream whose first batch is there: what failed before it is answered in the envelope.
+/// A stream whose first batch is ready. Errors up to this point are returned in the normal JSON envelope.
 pub(crate) struct Begun {
     format: Format,
     first: Bytes,
     rest: Option<Rest>,
 }
 
+/// The part of a result that follows the first batch.
 struct Rest {
     encoder: Encoder,
     rows: RowStream,
 }
 
-/// Waits for the first batch.
+/// Waits for the first batch and encodes it.
 pub(crate) async fn begin(
     mut rows: RowStream,
     format: Format,
@@ -143,12 +145,13 @@ impl Rest {
     }
 }
 
-/// How a stream came to its end, for the metrics.
+/// The recorder of a stream's outcome in the metrics.
 struct Ending {
     metrics: Arc<Metrics>,
     running: RunningSql,
 }
 
+/// The next chunk and the next state of the body stream.
 type Step = (Result<Bytes, ServerError>, (Option<Rest>, Ending));
 
 impl Ending {
@@ -157,7 +160,7 @@ impl Ending {
         self.metrics.statements_done(1);
     }
 
-    /// The error ends the body: hyper closes the connection without the last chunk.
+    /// Records an error and yields it, which makes hyper close the connection without the final chunk.
     fn broken(mut self, error: ServerError) -> Step {
         self.running.end();
         self.metrics.stream_broke(error.code);
@@ -169,7 +172,7 @@ impl Ending {
     }
 }
 
-/// Batches to bytes.
+/// An encoder of record batches in one of the streaming formats.
 enum Encoder {
     Arrow(Box<StreamWriter<Vec<u8>>>),
     Ndjson(Vec<u8>, BytesEncoding),
@@ -194,7 +197,7 @@ impl Encoder {
         }
     }
 
-    /// What was written since the last call.
+    /// Returns the bytes written since the last call.
     fn take(&mut self) -> Bytes {
         Bytes::from(std::mem::take(match self {
             Self::Arrow(writer) => writer.get_mut(),
@@ -211,7 +214,7 @@ impl Encoder {
 }
 
 fn internal(error: arrow::error::ArrowError) -> ServerError {
-    tracing::error!(%error, "a batch could not be written as Arrow IPC");
+    tracing::error!(%error, "failed to encode a batch as Arrow IPC");
     ServerError::new(
         ErrorCode::InternalError,
         "internal error: the result could not be encoded",

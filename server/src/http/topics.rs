@@ -1,4 +1,4 @@
-//! `/v1/api/topics/*`: CONSUME and ACK for consumers that speak no SQL.
+//! The `/v1/api/topics/*` routes: the equivalents of CONSUME and ACK for consumers that do not use SQL.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,30 +30,31 @@ use super::serve::Peer;
 use super::sql::SqlState;
 use crate::auth::credentials::authorization;
 
-/// State of the routes.
+/// The state of the topic routes.
 #[derive(Clone)]
 struct TopicsState {
     engine: Arc<Engine>,
-    /// Credentials, bodies and rates are those of statements.
+    /// The SQL route's state. The topic routes share its authentication, body limits and rate limit.
     sql: SqlState,
 }
 
-/// What a consumer asks for.
+/// A request for messages from one partition.
 #[derive(Deserialize, ToSchema)]
 struct ConsumeRequest {
-    /// `namespace.name`.
+    /// The topic, as `namespace.name`.
     topic_id: String,
-    /// Without one, messages are only read.
+    /// The consumer group. Without one, messages are read without being leased or tracked.
     group_id: Option<String>,
-    /// `Latest` unless given. With a group it counts only the first time.
+    /// The start position; `Latest` by default. For a consumer group, it applies only to the first request.
     start: Option<Start>,
     limit: Option<usize>,
     partition_id: Option<u16>,
-    /// Without a message, the response comes 2 seconds before this timeout, or after half of it if that is longer.
+    /// The long-poll timeout. If no message arrives, the response is sent 2 seconds before the timeout, or after half
+    /// of it if that is later.
     timeout_seconds: Option<u32>,
 }
 
-/// Where reading begins.
+/// The position at which reading starts.
 #[derive(Deserialize, ToSchema)]
 enum Start {
     Latest,
@@ -61,23 +62,23 @@ enum Start {
     Offset(u64),
 }
 
-/// Messages in the order of their offsets.
+/// A batch of messages, in offset order.
 #[derive(Serialize, ToSchema)]
 struct ConsumeResponse {
     messages: Vec<TopicMessage>,
     next_offset: u64,
     has_more: bool,
-    /// Messages that were passed over because the account may not read them.
+    /// The number of messages that were skipped because the caller may not read them.
     skipped: u64,
 }
 
-/// One change.
+/// A message that describes one row change.
 #[derive(Serialize, ToSchema)]
 struct TopicMessage {
     topic_id: String,
     partition_id: u16,
     offset: u64,
-    /// Base64 of the row as JSON, with `_seq`, `_deleted` and `_table`.
+    /// The row as base64-encoded JSON, including `_seq`, `_deleted` and `_table`.
     payload: String,
     /// The primary key as JSON.
     key: Option<String>,
@@ -85,23 +86,23 @@ struct TopicMessage {
     user: String,
     /// `Insert`, `Update` or `Delete`.
     op: String,
-    /// Identifies the consumer group, for the acknowledgement. Null without a group.
+    /// The incarnation of the consumer group, to be passed back in the acknowledgement. Null without a group.
     incarnation: Option<i64>,
 }
 
-/// Which messages are done.
+/// An acknowledgement of all messages up to an offset.
 #[derive(Deserialize, ToSchema)]
 struct AckRequest {
     topic_id: String,
     group_id: String,
     partition_id: Option<u16>,
-    /// This one and all before it.
+    /// The last offset to acknowledge, inclusive.
     upto_offset: u64,
-    /// As the message had it.
+    /// The `incarnation` of the consumed message.
     incarnation: Option<i64>,
 }
 
-/// The acknowledgement is durable.
+/// The confirmation that an acknowledgement is durable.
 #[derive(Serialize, ToSchema)]
 struct AckResponse {
     /// False if the acknowledgement was ignored, because it refers to a dropped topic or group.
@@ -119,7 +120,8 @@ pub(super) fn routes(engine: &Arc<Engine>, sql: &SqlState) -> OpenApiRouter {
         })
 }
 
-/// Takes messages of one partition of a topic. Those that are not acknowledged within 60 seconds come again.
+/// Consumes messages from one partition of a topic. Messages that are not acknowledged within 60 seconds are
+/// redelivered.
 #[utoipa::path(post, path = "/v1/api/topics/consume", tag = "topics",
     security(("bearer" = []), ("basic" = [])),
     request_body = ConsumeRequest,
@@ -191,7 +193,7 @@ impl TopicsState {
         })
     }
 
-    /// Who asks, and what.
+    /// Authenticates, rate-limits and authorizes a request, then parses its body.
     async fn admit<T: DeserializeOwned>(
         &self,
         Peer(peer): Peer,
@@ -230,7 +232,7 @@ impl ConsumeRequest {
             return Err(Failure::new(
                 ErrorCode::InvalidInput,
                 format!(
-                    "`limit` is 1 to {LIMIT_MAX}, `timeout_seconds` at most {WAIT_SECONDS_MAX}"
+                    "`limit` must be 1 to {LIMIT_MAX}, and `timeout_seconds` at most {WAIT_SECONDS_MAX}"
                 ),
             ));
         }
@@ -249,7 +251,8 @@ impl ConsumeRequest {
     }
 }
 
-/// Clients use `timeout_seconds` as their request timeout too, so an empty response must arrive before it.
+/// Returns how long to wait for a message. Clients also use `timeout_seconds` as their request timeout, so an empty
+/// response must arrive earlier.
 fn poll_wait(timeout_seconds: u32) -> Duration {
     const MARGIN: Duration = Duration::from_secs(2);
     let timeout = Duration::from_secs(timeout_seconds.into());
@@ -275,7 +278,8 @@ fn message(def: &TopicDef, delivery: Delivery) -> TopicMessage {
     }
 }
 
-/// Appends two fields to the stored object, which always has `_seq`. It is not parsed, so numbers keep their digits.
+/// Appends two fields to the stored JSON object, which is never empty because it has `_seq`. The object is not parsed,
+/// so numbers keep all their digits.
 fn payload(message: &Message) -> String {
     let fields = &message.payload[..message.payload.len() - "}".len()];
     let is_deleted = message.operation == Operation::Delete;

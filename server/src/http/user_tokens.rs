@@ -1,4 +1,5 @@
-//! `POST /v1/api/auth/token`: a service gets the token of a user. It takes no cookie and sets none.
+//! The `POST /v1/api/auth/token` route, where a service requests a token on behalf of a user. It neither reads nor sets
+//! cookies.
 
 use axum::Extension;
 use axum::extract::{Request, State};
@@ -17,11 +18,11 @@ use super::serve::Peer;
 use crate::auth::Asked;
 use crate::auth::credentials::authorization;
 
-/// Whose token is wanted.
+/// A request for a user's access token.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TokenRequest {
-    /// An account of role `user`. `username` is taken too.
+    /// The name of an account with the role `user`. `username` is accepted as an alias.
     #[serde(alias = "username")]
     user: String,
 }
@@ -32,13 +33,14 @@ pub(crate) struct TokenResponse {
     #[schema(value_type = openapi::UserInfo)]
     user: UserInfo,
     access_token: String,
-    /// RFC 3339.
+    /// The expiry of the token, as an RFC 3339 timestamp.
     expires_at: String,
 }
 
-/// Gives a service, dba or system account an access token of an account of role `user`.
+/// Issues an access token on behalf of an account with the role `user`. Requires the role `service`, `dba` or `system`.
 ///
-/// It is written to the audit log, cannot be refreshed, and ends with the account or API key that asked for it.
+/// The request is recorded in the audit log. The token cannot be refreshed. It is revoked together with the account or
+/// API key that requested it.
 #[utoipa::path(post, path = "/v1/api/auth/token", tag = "auth",
     security(("bearer" = []), ("basic" = [])),
     request_body = TokenRequest,
@@ -46,9 +48,9 @@ pub(crate) struct TokenResponse {
         (status = 200, body = TokenResponse),
         (status = 400, body = openapi::AuthError),
         (status = 401, body = openapi::AuthError),
-        (status = 403, body = openapi::AuthError, description = "who asks has the role `user`"),
-        (status = 404, body = openapi::AuthError, description = "no account of role `user` has the name"),
-        (status = 429, body = openapi::AuthError, description = "wait for the time in Retry-After"),
+        (status = 403, body = openapi::AuthError, description = "the caller has the role `user`"),
+        (status = 404, body = openapi::AuthError, description = "no account with the role `user` has this name"),
+        (status = 429, body = openapi::AuthError, description = "retry after the delay in Retry-After"),
     ),
 )]
 pub(crate) async fn token(

@@ -1,4 +1,4 @@
-//! Fills `system.metrics`, so that the last hour can be looked at without a Prometheus.
+//! Samples the load into `system.metrics`, so that the last hour can be inspected without Prometheus.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -9,6 +9,7 @@ use kalam_query::{MetricsSample, Recent};
 
 use super::{Metrics, resident_bytes};
 
+/// The producer of `system.metrics` rows. It remembers the previous sample in order to compute rates.
 pub(crate) struct Sampler {
     samples: Recent<MetricsSample>,
     database: PathBuf,
@@ -27,7 +28,7 @@ impl Sampler {
     }
 
     pub(crate) fn sample(&mut self, metrics: &Metrics, engine: &Engine) {
-        // The first sample follows the start at once.
+        // Use at least one second, because the first sample is taken immediately after startup.
         let seconds = std::mem::replace(&mut self.sampled_at, Instant::now())
             .elapsed()
             .as_secs_f64()
@@ -53,7 +54,7 @@ impl Sampler {
     }
 }
 
-/// Files that go meanwhile do not count.
+/// Returns the total size of the files in a directory. Files that are deleted during the scan are skipped.
 fn folder_bytes(folder: &Path) -> Option<u64> {
     Some(
         folder

@@ -1,4 +1,5 @@
-//! What runs beside a socket: logins, loads and statements. All of it ends with the socket.
+//! The tasks that run on behalf of a socket: logins, loads (reads of initial snapshots) and statements. They are
+//! aborted when the socket closes.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -15,21 +16,21 @@ use super::query_result::Answered;
 use crate::auth::Proof;
 use crate::http::Failure;
 
-/// Statements of one socket that run at the same time. While there are as many, no more messages are read.
+/// Maximum concurrent statements per socket. At the limit, the socket reads no further messages.
 const QUERIES_MAX: usize = 128;
 
-/// Loads of one socket that run at the same time, or have read rows that the socket has not taken; more wait. Each holds
-/// up to a batch in memory.
+/// Maximum loads per socket that are running or hold rows the socket has not taken yet. Further loads are queued. Each
+/// load holds up to one batch in memory.
 const LOADS_MAX: usize = 4;
 
-/// Loads of all sockets that have begun. Each has a thread, also while others go first; far fewer than the runtime has,
-/// so that one whose turn it is always gets its thread.
+/// Maximum started loads across all sockets. Each occupies a blocking thread, even while it is paused. The limit is far
+/// below the size of the runtime's thread pool, so a load with a permit always gets a thread.
 const LOADS_BEGUN_MAX: usize = 64;
 
-/// Loads that run at the same time, for each processor: they wait for the disk more than they compute.
+/// Concurrently running loads per CPU. Loads spend more time waiting for the disk than computing.
 const LOADS_PER_PROCESSOR: usize = 2;
 
-/// Who may load. All sockets of a server share it.
+/// The server-wide limits on started and running loads.
 pub(super) struct Turns {
     begun: Arc<Semaphore>,
     running: Arc<Semaphore>,
@@ -45,33 +46,33 @@ impl Turns {
     }
 }
 
-/// In the order in which they ask.
+/// Acquires a permit. Waiters are served in FIFO order.
 async fn permit(of: &Arc<Semaphore>) -> OwnedSemaphorePermit {
     let permit = Arc::clone(of).acquire_owned().await;
     permit.expect("the semaphore is never closed")
 }
 
-/// What a job gave.
+/// The outcome of a background task.
 pub(super) enum Done {
     Authenticated(Result<Proof, Failure>),
     Loaded(Loaded),
     Answered(Answered),
-    /// A defect of the server, after which the connection has no right state.
+    /// The task panicked, so the connection's state can no longer be trusted.
     Panicked,
 }
 
-/// The jobs of a socket.
+/// The background tasks of one socket. It allocates nothing while no task is running.
 #[derive(Default)]
 pub(super) struct Jobs(Option<Box<Running>>);
 
-/// There is none while nothing runs.
+/// The running tasks of a socket, and their counts by kind.
 #[derive(Default)]
 struct Running {
     jobs: JoinSet<Done>,
     logins: usize,
     queries: usize,
     loads: usize,
-    /// Loads that wait for others of the socket: at most one for each subscription.
+    /// Loads queued behind `LOADS_MAX`. There is at most one per subscription.
     waiting: VecDeque<(LoadJob, Arc<Turns>)>,
 }
 
@@ -95,7 +96,8 @@ impl Jobs {
 
     pub(super) fn load(&mut self, job: LoadJob, turns: Arc<Turns>) {
         let running = self.running();
-        // Else a client that subscribes with one id again and again fills the memory with what it asked for before.
+        // Drop obsolete loads. Otherwise a client that keeps resubscribing with the same id could fill the memory with
+        // them.
         running.waiting.retain(|(waiting, _)| waiting.is_wanted());
         running.waiting.push_back((job, turns));
         running.begin_loads();
@@ -105,19 +107,20 @@ impl Jobs {
         self.0.get_or_insert_default()
     }
 
-    /// Whether answers to statements are still to come.
+    /// Returns whether any statement is still running.
     pub(super) fn has_queries(&self) -> bool {
         self.0.as_ref().is_some_and(|running| running.queries > 0)
     }
 
-    /// Whether another message can be taken. After a login, messages may be written in another form.
+    /// Returns whether the socket may read another message. It may not during a login, which can change the
+    /// serialization of later messages.
     pub(super) fn takes_more(&self) -> bool {
         self.0
             .as_ref()
             .is_none_or(|running| running.logins == 0 && running.queries < QUERIES_MAX)
     }
 
-    /// Waits for the next job that is done.
+    /// Polls for the next finished task.
     pub(super) fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Done> {
         let Some(running) = &mut self.0 else {
             return Poll::Pending;
@@ -141,9 +144,12 @@ impl Running {
     }
 
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Done> {
-        let joined = ready!(self.jobs.poll_join_next(cx)).expect("something runs");
+        let joined = ready!(self.jobs.poll_join_next(cx)).expect("at least one task is running");
         let done = joined.unwrap_or_else(|error: JoinError| {
-            debug_assert!(error.is_panic(), "jobs are aborted with their set only");
+            debug_assert!(
+                error.is_panic(),
+                "tasks are only aborted when their set is dropped"
+            );
             Done::Panicked
         });
         match done {
@@ -160,7 +166,7 @@ impl Running {
 }
 
 async fn load(job: LoadJob, turns: Arc<Turns>) -> Done {
-    // A load goes on for a while when its socket is gone; so its permits are its own.
+    // A load keeps running for a while after its socket closes, so the blocking task owns the permits.
     let begun = permit(&turns.begun).await;
     let turn = permit(&turns.running).await;
     let load = tokio::task::spawn_blocking(move || {

@@ -1,7 +1,7 @@
-//! Frames of RFC 6455 as a server reads and writes them, without I/O.
+//! Server-side WebSocket framing (RFC 6455), without I/O.
 //!
-//! Headers and close codes are tungstenite's. The buffers are not: its connections keep those of the largest message
-//! that they ever sent or received, and a server has thousands of them that are silent.
+//! Header parsing and close codes come from tungstenite, but buffering does not. A tungstenite connection keeps buffers
+//! as large as the largest message it has ever handled, which is too costly for thousands of idle sockets.
 
 use std::io::Cursor;
 
@@ -9,16 +9,16 @@ use kalam_link_core::codec::Frame;
 use tungstenite::protocol::frame::FrameHeader;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-/// Longest header of a frame without a mask, as a server sends it.
+/// Maximum length of an unmasked frame header, as a server sends it.
 pub(super) const HEADER_BYTES_MAX: usize = 10;
 
-/// Longest payload of a control frame.
+/// Maximum payload length of a control frame.
 const CONTROL_BYTES_MAX: usize = 125;
 
-/// Room that is offered for one read.
+/// The buffer space reserved for one read.
 const READ_BYTES: usize = 8 * 1024;
 
-/// Close codes that a server sends of its own accord.
+/// The close codes that the server uses when it initiates a close.
 pub(super) mod close {
     pub(in crate::ws) const GOING_AWAY: u16 = 1_001;
     pub(in crate::ws) const PROTOCOL: u16 = 1_002;
@@ -28,7 +28,7 @@ pub(super) mod close {
     pub(in crate::ws) const TRY_AGAIN: u16 = 1_013;
 }
 
-/// What a client sent.
+/// A complete message or control frame from the client.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Incoming {
     Message(Frame),
@@ -37,7 +37,7 @@ pub(super) enum Incoming {
     Close(Option<u16>),
 }
 
-/// Why nothing more can be read.
+/// A protocol violation, after which nothing more can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Violation {
     TooLarge,
@@ -63,45 +63,46 @@ impl Violation {
     }
 }
 
-/// Makes messages of bytes. Holds no memory between messages.
+/// An incremental parser that assembles messages from bytes. It holds no memory between messages.
 #[derive(Default)]
 pub(super) struct Reader {
-    /// What was read; the first `taken` bytes are done with.
+    /// The buffered input. The first `taken` bytes have been consumed.
     input: Vec<u8>,
     taken: usize,
     frame: Option<Begun>,
     message: Option<Message>,
 }
 
-/// A frame whose header was taken.
+/// A frame whose header has been parsed and whose payload is still being read.
 struct Begun {
     opcode: OpCode,
     is_final: bool,
     mask: [u8; 4],
-    /// Bytes of the payload that were taken, and those that were not.
+    /// The number of payload bytes consumed so far. `remaining` counts the rest.
     taken: usize,
     remaining: usize,
 }
 
-/// A message of which some frames, or a part of one, were taken.
+/// A message that has been received in part.
 struct Message {
     is_text: bool,
     bytes: Vec<u8>,
 }
 
 impl Reader {
-    /// Where bytes that were read go to: at the end, in the room that is there.
+    /// Returns the input buffer, with spare capacity for the next read.
     pub(super) fn room(&mut self) -> &mut Vec<u8> {
         self.input.reserve(READ_BYTES);
         &mut self.input
     }
 
-    /// Takes bytes that were read elsewhere.
+    /// Appends bytes that were read elsewhere.
     pub(super) fn feed(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// What comes next. After `None`, more has to be read; after a violation, nothing can be.
+    /// Returns the next message or control frame, or `None` if more input is needed. Must not be called again after a
+    /// violation.
     pub(super) fn next(&mut self, bytes_max: usize) -> Result<Option<Incoming>, Violation> {
         loop {
             let mut frame = match self.frame.take() {
@@ -130,7 +131,7 @@ impl Reader {
         }
     }
 
-    /// Takes the header of a frame. The length is looked at before anything of the frame is kept.
+    /// Parses a frame header. The length is checked before any of the payload is buffered.
     fn begin(&mut self, bytes_max: usize) -> Result<Option<Begun>, Violation> {
         let mut cursor = Cursor::new(&self.input[self.taken..]);
         let Some((header, length)) = FrameHeader::parse(&mut cursor)
@@ -175,10 +176,14 @@ impl Reader {
             (OpCode::Control(_), _) => return Ok(()),
             (OpCode::Data(Data::Continue), true) => {}
             (OpCode::Data(Data::Continue), false) => {
-                return Err(Violation::Protocol("nothing to continue"));
+                return Err(Violation::Protocol(
+                    "a continuation frame has no message to continue",
+                ));
             }
             (OpCode::Data(_), true) => {
-                return Err(Violation::Protocol("a message within another"));
+                return Err(Violation::Protocol(
+                    "a new message started inside a fragmented message",
+                ));
             }
             (OpCode::Data(Data::Text), false) => self.message = Some(begin(true)),
             (OpCode::Data(_), false) => self.message = Some(begin(false)),
@@ -193,7 +198,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The payload of a control frame, once it is all there.
+    /// Returns the payload of a control frame once all of it has arrived.
     fn control_payload(&mut self, frame: &Begun) -> Option<Vec<u8>> {
         let mut payload = self
             .input
@@ -204,7 +209,7 @@ impl Reader {
         Some(payload)
     }
 
-    /// Adds what is there of a frame to its message.
+    /// Appends the available part of a frame's payload to its message.
     fn take_data(&mut self, frame: &mut Begun) {
         let there = &self.input[self.taken..];
         let there = &there[..there.len().min(frame.remaining)];
@@ -217,7 +222,7 @@ impl Reader {
         frame.remaining -= there.len();
     }
 
-    /// Gives back what is not needed while nothing comes.
+    /// Shrinks the input buffer while waiting for more input. Always returns `None`.
     fn wait(&mut self) -> Option<Incoming> {
         self.input = self.input[self.taken..].to_vec();
         self.taken = 0;
@@ -239,7 +244,7 @@ fn incoming(control: Control, payload: Vec<u8>) -> Result<Incoming, Violation> {
     match control {
         Control::Ping => Ok(Incoming::Ping(payload)),
         Control::Close => close_code(&payload).map(Incoming::Close),
-        // The header's parser lets no reserved opcode pass.
+        // The header parser has already rejected reserved opcodes.
         Control::Pong | Control::Reserved(_) => Ok(Incoming::Pong),
     }
 }
@@ -247,17 +252,17 @@ fn incoming(control: Control, payload: Vec<u8>) -> Result<Incoming, Violation> {
 fn close_code(payload: &[u8]) -> Result<Option<u16>, Violation> {
     let (code, reason) = match payload {
         [] => return Ok(None),
-        [_] => return Err(Violation::Protocol("half a close code")),
+        [_] => return Err(Violation::Protocol("the close code is truncated")),
         [high, low, reason @ ..] => (u16::from_be_bytes([*high, *low]), reason),
     };
     if !CloseCode::from(code).is_allowed() {
-        return Err(Violation::Protocol("not a close code"));
+        return Err(Violation::Protocol("the close code is invalid"));
     }
     std::str::from_utf8(reason).map_err(|_| Violation::NotUtf8)?;
     Ok(Some(code))
 }
 
-/// `offset` bytes of the payload came before these.
+/// Unmasks `bytes`, which start at `offset` within the frame's payload.
 fn unmask(bytes: &mut [u8], mut mask: [u8; 4], offset: usize) {
     mask.rotate_left(offset % 4);
     let [a, b, c, d] = mask;
@@ -271,7 +276,7 @@ fn unmask(bytes: &mut [u8], mut mask: [u8; 4], offset: usize) {
     }
 }
 
-/// What a server sends.
+/// The type of an outgoing frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Text,
@@ -281,7 +286,7 @@ pub(super) enum Kind {
     Close,
 }
 
-/// The header of a frame that is a message of its own, and its length.
+/// Returns the header of an unfragmented frame, and the header's length.
 pub(super) fn header(kind: Kind, payload_bytes: usize) -> ([u8; HEADER_BYTES_MAX], usize) {
     let header = FrameHeader {
         opcode: match kind {
@@ -297,12 +302,12 @@ pub(super) fn header(kind: Kind, payload_bytes: usize) -> ([u8; HEADER_BYTES_MAX
     let mut room = bytes.as_mut_slice();
     header
         .format(payload_bytes as u64, &mut room)
-        .expect("there is room for the longest header");
+        .expect("the buffer fits the longest header");
     let left = room.len();
     (bytes, HEADER_BYTES_MAX - left)
 }
 
-/// The payload of a close frame. The reason is cut to what fits.
+/// Builds the payload of a close frame. The reason is truncated to fit.
 pub(super) fn close_payload(code: u16, reason: &str) -> Vec<u8> {
     let reason = &reason[..reason.floor_char_boundary(CONTROL_BYTES_MAX - 2)];
     let mut payload = code.to_be_bytes().to_vec();

@@ -1,29 +1,29 @@
-//! Messages as gzip.
+//! Compresses outgoing messages with gzip.
 
 use std::cell::RefCell;
 
 use flate2::{Compress, Compression, Crc, FlushCompress, Status};
 
-/// Below this, what is saved is not worth the time.
+/// The smallest message worth compressing.
 const BYTES_MIN: usize = 512;
 
-/// Deflate, no name, no time, unknown system.
+/// The gzip header: deflate, no file name, no timestamp, unknown OS.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// Checksum and length.
+/// The size of the gzip trailer, which holds the CRC-32 and the length.
 const TRAILER_BYTES: usize = 8;
 
 thread_local! {
-    // Its tables take a few hundred kilobytes: one for each thread that compresses, not one for each message.
+    // A compressor's tables take a few hundred kilobytes, so each thread reuses one.
     static COMPRESS: RefCell<Compress> = RefCell::new(Compress::new(Compression::fast(), false));
 }
 
-/// The compressed message, if it is worth it.
+/// Returns the compressed message, or `None` if the message is short or does not shrink.
 pub(super) fn gzip(message: &[u8]) -> Option<Vec<u8>> {
     if message.len() < BYTES_MIN {
         return None;
     }
-    // What does not fit is not smaller.
+    // Output that does not fit in this capacity would not be smaller than the input.
     let mut out = Vec::with_capacity(message.len() - TRAILER_BYTES - 1);
     out.extend_from_slice(&HEADER);
     let status = COMPRESS.with_borrow_mut(|compress| {
@@ -36,7 +36,7 @@ pub(super) fn gzip(message: &[u8]) -> Option<Vec<u8>> {
     let mut crc = Crc::new();
     crc.update(message);
     out.extend_from_slice(&crc.sum().to_le_bytes());
-    // By RFC 1952 the length modulo 2^32.
+    // RFC 1952 stores the length modulo 2^32.
     out.extend_from_slice(&(message.len() as u32).to_le_bytes());
     out.shrink_to_fit();
     Some(out)

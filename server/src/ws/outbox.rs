@@ -1,4 +1,5 @@
-//! Frames on their way out. Several leave with one call; what has left is forgotten.
+//! The queue of outgoing frames. Several frames are sent with one vectored write, and each is freed once it has been
+//! sent.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -7,24 +8,25 @@ use kalam_query::Unsent;
 
 use super::frames::{HEADER_BYTES_MAX, Kind, header};
 
-/// Pieces that leave with one call, two for each frame.
+/// Maximum number of slices in one vectored write. Each frame takes two: header and payload.
 pub(super) const SLICES_MAX: usize = 64;
 
-/// What was not sent yet.
+/// The frames that have not been sent completely.
 #[derive(Default)]
 pub(super) struct Outbox {
     frames: VecDeque<Outgoing>,
-    /// Bytes of the first frame that have left.
+    /// The number of bytes of the first frame that have been sent.
     sent: usize,
-    /// Bytes that have not.
+    /// The total number of unsent bytes.
     bytes: usize,
 }
 
+/// A queued frame.
 struct Outgoing {
     header: [u8; HEADER_BYTES_MAX],
     header_bytes: u8,
     payload: Vec<u8>,
-    /// What counts it, if it is an answer.
+    /// The guards that count a query result against `limits.unsent_answers_bytes`.
     unsent: Vec<Unsent>,
 }
 
@@ -51,7 +53,8 @@ impl Outbox {
         self.frames.push_back(frame);
     }
 
-    /// Keeps what counts the last frame until that has left. Others behind it may keep the outbox from ever being empty.
+    /// Attaches memory guards to the last frame, so that they are released when it has been sent. Waiting for an empty
+    /// outbox would not work, because later frames may keep it from ever being empty.
     pub(super) fn keep(&mut self, unsent: Vec<Unsent>) {
         if let Some(last) = self.frames.back_mut() {
             last.unsent.extend(unsent);
@@ -62,12 +65,12 @@ impl Outbox {
         self.frames.is_empty()
     }
 
-    /// Bytes that wait.
+    /// Returns the number of unsent bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// What comes next, for one call.
+    /// Fills `slices` for the next vectored write, and returns how many it filled.
     pub(super) fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; SLICES_MAX]) -> usize {
         let mut count = 0;
         let mut skip = self.sent;
@@ -87,7 +90,7 @@ impl Outbox {
         count
     }
 
-    /// So many bytes have left.
+    /// Records that `bytes` more bytes have been sent.
     pub(super) fn advance(&mut self, bytes: usize) {
         self.bytes -= bytes;
         self.sent += bytes;

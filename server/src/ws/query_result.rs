@@ -1,4 +1,4 @@
-//! Statements over a socket: the envelope of HTTP and the id that the client gave, as one message.
+//! Runs a `query` message and encodes its `query_result`: the HTTP response envelope plus the client's id.
 
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -20,14 +20,14 @@ use crate::http::middleware::is_sound_id;
 use crate::metrics::RunningSql;
 use crate::statement_runner::{Answer, Statements, rows_bytes, take_unsent};
 
-/// A `query_result`, and what counts it until it is sent.
+/// An encoded `query_result`, with the guards that count its memory until it is sent.
 pub(super) struct Answered {
     pub frame: Frame,
     pub unsent: Vec<Unsent>,
 }
 
-/// Runs a `query` and writes its answer. Dropping the future cancels the statement. `rounded` are the parameters that
-/// are not what was written.
+/// Runs a `query` and encodes its result. Dropping the future cancels the statement. `rounded` holds the parameters
+/// that JSON parsing rounded.
 pub(super) async fn answer(
     statements: Statements,
     caller: Caller,
@@ -59,7 +59,7 @@ pub(super) async fn answer(
             serialization,
         );
     }
-    // As for HTTP: a panic leaves nothing behind that a later request shares.
+    // Unwind safety: as with HTTP requests, a panic cannot leave shared state inconsistent.
     let ran = AssertUnwindSafe(statements.run(&caller, &request, meta, running))
         .catch_unwind()
         .await;
@@ -72,7 +72,7 @@ pub(super) async fn answer(
     encode(query.id, answer, serialization)
 }
 
-/// The answer to a `query` of which nothing is run.
+/// Encodes the result of a `query` that is rejected without being run.
 pub(super) fn refuse(
     statements: &Statements,
     id: String,
@@ -84,7 +84,7 @@ pub(super) fn refuse(
     encode(id, answer, serialization).frame
 }
 
-/// A `query_result`.
+/// The wire format of a `query_result`.
 #[derive(Serialize)]
 #[serde(tag = "type", rename = "query_result")]
 #[serde(bound = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>")]

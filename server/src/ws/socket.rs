@@ -1,7 +1,8 @@
-//! The task of a socket: carries bytes, messages, events and time into its `Conn`, and what that wants out of it.
+//! The task that drives one WebSocket. It feeds bytes, messages, events and timers into the engine's `Conn`, and
+//! performs the actions that `Conn` outputs.
 //!
-//! There are no decisions here about what messages mean. There is one place where the task waits ([`Socket::poll`]),
-//! whose state is a few words: a server has many sockets that only wait.
+//! This module does not interpret messages. The task waits in a single place ([`Socket::poll`]) with only a few words
+//! of state, because a server has many idle sockets.
 
 use std::io::{self, IoSlice};
 use std::net::IpAddr;
@@ -34,27 +35,29 @@ use crate::auth::{Proof, Sponsor};
 use crate::http::Failure;
 use crate::shutdown::Lifecycle;
 
-/// Bytes on their way out from which on nothing new is begun for the socket: a slow reader holds up only itself (I7).
+/// The outbox size at which backpressure starts. A congested socket starts no new work, so a slow reader delays only
+/// itself (I7).
 const CONGESTED_BYTES: usize = 64 * 1024;
 
-/// Rounds of work before other tasks get their turn.
+/// The number of work rounds after which the task yields to other tasks.
 const ROUNDS_MAX: usize = 64;
 
-/// Time for the peer of a closed socket to take what was sent and to close its end.
+/// How long the peer of a closed socket gets to read the remaining data and close its end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The same while the server stops.
+/// The close timeout during shutdown.
 const CLOSE_TIMEOUT_STOPPING: Duration = Duration::from_secs(1);
 
-/// Bytes that are read and thrown away after the close, so that a peer which is still sending gets to read why.
+/// Maximum bytes read and discarded after a close, so that a peer that is still sending can read the close reason.
 const DISCARD_BYTES_MAX: usize = 16 << 20;
 
-/// A time that does not come, for a connection that waits for none.
+/// The timer duration for a connection that has no deadline.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Deadlines that have passed already are looked at again after this.
+/// The minimum timer duration, used for deadlines that have already passed.
 const ALARM_MIN: Duration = Duration::from_millis(1);
 
+/// The I/O state of one WebSocket, around its protocol state machine `conn`.
 struct Socket {
     stream: TcpStream,
     reader: Reader,
@@ -63,51 +66,52 @@ struct Socket {
     jobs: Jobs,
     sockets: Arc<Sockets>,
     address: IpAddr,
-    /// What the upgrade asked for without saying who it is.
+    /// The protocol requested in the query string. It is applied when the client authenticates.
     asked: Option<Box<Protocol>>,
-    /// Session of the token that authenticated it.
+    /// The session of the token that authenticated the socket.
     session: Option<Box<str>>,
-    /// The API key that authenticated it, or who asked for that token.
+    /// The API key that authenticated the socket, or the account that requested its token.
     sponsor: Option<Box<Sponsor>>,
-    /// Parameters of the last message that are not what was written. No other message is taken before the connection
-    /// has handed out the query that it was.
+    /// The parameters of the last message that JSON parsing rounded. One slot is enough, because no other message is
+    /// read until `conn` has output that query.
     rounded: Option<Box<RoundedParams>>,
-    /// There from its first statement on.
+    /// The socket's presence state, created at its first statement.
     presence: Option<Arc<Presence>>,
-    /// Whether all that was read has been looked at.
+    /// Whether all buffered input has been parsed.
     hungry: bool,
-    /// Whether the system took no more when something was sent last.
+    /// Whether the last write returned `WouldBlock`.
     blocked: bool,
-    /// Whether the queue of the connection has notified, and its events were not taken yet.
+    /// Whether the connection's queue has signalled events that have not been processed yet.
     has_events: bool,
     stopping: bool,
     ended: Option<Ended>,
 }
 
-/// How a socket ends.
+/// The way in which a socket ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ended {
-    /// A close frame is in the outbox; the peer gets to read what is there.
+    /// A close frame is in the outbox, and the peer gets time to read the remaining frames.
     Closed,
-    /// The connection is gone, or the server does not wait any longer.
+    /// The connection was lost, or the server stopped waiting for it.
     Gone,
 }
 
-/// What a socket waits for beside its stream and its jobs.
+/// The futures that a socket waits on, besides its stream and its background tasks.
 struct Waits<'a, 's, E, N> {
     lifecycle: &'s Lifecycle,
-    /// The stop of the server, then its end.
+    /// The next shutdown phase: first stop, then abort.
     stop: Pin<&'a mut WaitForCancellationFuture<'s>>,
-    /// Something for the connection, and how to wait for the next.
+    /// The notification of the connection's next event. `next_event` creates its replacement.
     event: Pin<&'a mut E>,
     next_event: N,
     alarm: Pin<&'a mut Sleep>,
-    /// What the alarm is set to.
+    /// The deadline that `alarm` is set to.
     alarm_at: Option<Timestamp>,
 }
 
 impl Opening {
-    /// The life of the socket on `stream`. `read` is what came behind the request.
+    /// Runs the socket on `stream` until it closes. `read` holds the bytes that were already read after the upgrade
+    /// request.
     pub(crate) fn run(
         self,
         stream: TcpStream,
@@ -115,7 +119,7 @@ impl Opening {
     ) -> impl Future<Output = ()> + Send + use<> {
         let mut socket = self.socket(stream);
         socket.reader.feed(read);
-        // A block, not a function: what it captures is kept once, not once more as its argument.
+        // An async block stores its captures once. An `async fn` would store its arguments twice.
         async move {
             let sockets = Arc::clone(&socket.sockets);
             let ended = socket.live(&sockets.lifecycle).await;
@@ -138,7 +142,7 @@ impl Opening {
     fn socket(self, stream: TcpStream) -> Socket {
         let now = Timestamp::now();
         let client_addr = match self.peer.port() {
-            // A proxy does not tell it.
+            // A proxy does not report the client's port.
             0 => self.peer.ip().to_string(),
             _ => self.peer.to_string(),
         };
@@ -177,8 +181,8 @@ impl Opening {
     }
 }
 
-/// Lets the peer read what is there and close its end. A connection that is closed while bytes come in is reset, and
-/// with it goes what the peer has not read yet.
+/// Flushes the outbox and waits for the peer to close its end. Closing while data is still arriving would reset the
+/// connection, and the peer would lose what it has not read yet.
 async fn finish(mut stream: TcpStream, mut outbox: Outbox) -> io::Result<()> {
     while !outbox.is_empty() {
         stream.writable().await?;
@@ -202,7 +206,7 @@ async fn finish(mut stream: TcpStream, mut outbox: Outbox) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends what goes with one call; at least a byte.
+/// Performs one vectored write. On success, at least one byte was written.
 fn write_some(stream: &TcpStream, outbox: &mut Outbox) -> io::Result<usize> {
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
     let count = outbox.slices(&mut slices);
@@ -215,7 +219,7 @@ fn write_some(stream: &TcpStream, outbox: &mut Outbox) -> io::Result<usize> {
 }
 
 impl Socket {
-    /// What is left to be sent. Subscriptions and jobs end here.
+    /// Returns the stream and the unsent frames. Dropping the rest cancels the subscriptions and background tasks.
     fn into_remains(self) -> (TcpStream, Outbox) {
         (self.stream, self.outbox)
     }
@@ -234,7 +238,7 @@ impl Socket {
         std::future::poll_fn(|cx| self.poll(cx, &mut waits)).await
     }
 
-    /// Does what can be done, then waits for more. What the rounds make leaves together after them.
+    /// Does all available work, then waits for more. The output of several rounds is flushed together.
     fn poll<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> Poll<Ended>
     where
         E: Future<Output = ()>,
@@ -258,7 +262,7 @@ impl Socket {
         Poll::Pending
     }
 
-    /// Takes what there is from each source, once. False if there was nothing.
+    /// Polls each source of work once. Returns false if none had any.
     fn work<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> bool
     where
         E: Future<Output = ()>,
@@ -286,7 +290,8 @@ impl Socket {
         worked | (self.may_read() && self.read(cx))
     }
 
-    /// Events wait while the socket is congested, but not the end of its account: a peer cannot stay by not reading.
+    /// Handles a notification from the connection's queue. Events wait while the socket is congested, but account
+    /// changes do not, so a revoked client cannot stay connected by not reading.
     fn notified(&mut self) {
         self.has_events = true;
         if self.conn.take_account_change()
@@ -312,7 +317,7 @@ impl Socket {
         self.outbox.bytes() >= CONGESTED_BYTES
     }
 
-    /// A server that stops lets statements end, then says goodbye.
+    /// Advances the shutdown: lets running statements finish, then closes the socket. Returns whether it made progress.
     fn stop<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> bool {
         let mut stepped = false;
         if waits.stop.as_mut().poll(cx).is_ready() {
@@ -325,30 +330,32 @@ impl Socket {
             waits.stop.set(waits.lifecycle.aborted());
         }
         if self.stopping && !self.jobs.has_queries() && !self.is_congested() {
-            self.close(close::GOING_AWAY, "the server is stopping");
+            self.close(close::GOING_AWAY, "the server is shutting down");
             return true;
         }
         stepped
     }
 
-    /// Tells the connection that its time has come, and sets the alarm to the next. False if it has not.
+    /// Fires the connection's timer if it is due, and re-arms it for the next deadline. Returns whether a deadline was
+    /// reached.
     fn ring<E, N>(&mut self, cx: &mut Context<'_>, waits: &mut Waits<'_, '_, E, N>) -> bool {
         let rang = waits.alarm_at.is_some() && waits.alarm.as_mut().poll(cx).is_ready();
         if rang {
             waits.alarm_at = None;
             if !self.may_read() {
-                // Nothing is read at present: that the peer is not heard is not its fault. If it is gone while bytes
-                // wait for it, the system finds out.
+                // The server is not reading, so the silence is not the peer's fault. If the peer is dead while data is
+                // waiting for it, TCP detects that.
                 self.conn.heard(Timestamp::now());
             }
             self.conn.timer(Timestamp::now());
-            // Whatever waits before it: the end of a connection must get out.
+            // Ignore congestion, because a close frame must always reach the outbox.
             self.drain(usize::MAX);
         }
         let Some(deadline) = self.conn.deadline() else {
             return rang;
         };
-        // A later deadline is seen when the alarm rings: most deadlines move with every message.
+        // Re-arm only for an earlier deadline. Most deadlines move later with every message, and those are picked up
+        // when the timer fires.
         if waits.alarm_at.is_none_or(|at| deadline < at) {
             waits.alarm.as_mut().reset(Instant::now() + until(deadline));
             waits.alarm_at = Some(deadline);
@@ -357,7 +364,7 @@ impl Socket {
         rang
     }
 
-    /// Sends until the system takes no more. True if the socket is not congested any more.
+    /// Writes until the outbox is empty or the write would block. Returns true if that ended the congestion.
     fn flush(&mut self, cx: &mut Context<'_>) -> bool {
         let was_congested = self.is_congested();
         while !self.outbox.is_empty() {
@@ -365,8 +372,8 @@ impl Socket {
                 Ok(written) => {
                     self.sockets.metrics.socket_bytes_out(written);
                     if std::mem::take(&mut self.blocked) {
-                        // There is room again because the peer has acknowledged what it got before: a slow reader
-                        // is not a dead one.
+                        // The send buffer has space again, so the peer has acknowledged earlier data. It is slow but
+                        // alive.
                         self.conn.heard(Timestamp::now());
                     }
                 }
@@ -391,7 +398,7 @@ impl Socket {
         self.ended.is_none() && !self.stopping && !self.is_congested() && self.jobs.takes_more()
     }
 
-    /// Reads once and takes the messages that are there. False if there was nothing to read.
+    /// Reads once and handles the buffered messages. Returns false if there was nothing to read.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
         if self.hungry {
             match self.poll_read(cx) {
@@ -423,7 +430,7 @@ impl Socket {
     }
 
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        // First, so that a socket which only waits makes no room.
+        // Check readiness first, so that an idle socket allocates no read buffer.
         ready!(self.stream.poll_read_ready(cx))?;
         pin!(self.stream.read_buf(self.reader.room())).poll(cx)
     }
@@ -490,19 +497,19 @@ impl Socket {
             Done::Loaded(loaded) => self.conn.loaded(loaded, Timestamp::now()),
             Done::Answered(Answered { frame, unsent }) => {
                 self.conn.send(frame);
-                // Nothing was in its way: the socket was not congested.
+                // The socket was not congested, so this drain moves the result into the outbox as its last frame.
                 self.drain(CONGESTED_BYTES);
                 self.outbox.keep(unsent);
             }
             Done::Panicked => {
                 self.sockets.metrics.panicked();
-                tracing::error!("a job of a socket panicked");
+                tracing::error!("a background task of a socket panicked");
                 self.close(close::INTERNAL, "internal error");
             }
         }
     }
 
-    /// Does what the connection wants, until so many bytes wait to leave.
+    /// Performs the connection's pending outputs until the outbox holds `bytes_max` bytes.
     fn drain(&mut self, bytes_max: usize) {
         while self.ended.is_none()
             && self.outbox.bytes() < bytes_max
@@ -566,7 +573,7 @@ impl Socket {
                 let identity = self.rest_on(proof);
                 self.conn.authenticated(identity);
             }
-            // Clients give up on credentials that are refused; these could not be looked at.
+            // Clients do not retry rejected credentials. These could not be checked, so tell the client to try again.
             Err(failure) if failure.error.code == ErrorCode::StorageUnavailable => {
                 self.close(close::TRY_AGAIN, &failure.error.message);
             }
@@ -574,7 +581,7 @@ impl Socket {
         }
     }
 
-    /// From here on the socket ends with what the proof does.
+    /// Ties the socket to its credentials, so that it closes when they are revoked.
     fn rest_on(&mut self, proof: Proof) -> Identity {
         if self.sponsor.is_some() || proof.sponsor.is_some() {
             let account = proof.sponsor.as_ref().map(|sponsor| sponsor.user.clone());
@@ -606,8 +613,8 @@ impl Socket {
     }
 }
 
-/// The `bytes` field of an `authenticate` message. It is read separately because the message's type is a released API that
-/// cannot gain fields. The first `authenticate` is always JSON text.
+/// Reads the `bytes` field of an `authenticate` message. It is read separately because the message's type is a released
+/// API that cannot gain fields. The first `authenticate` is always JSON text.
 fn requested_bytes(frame: &Frame) -> Result<Option<BytesEncoding>, &'static str> {
     #[derive(Deserialize)]
     struct Fields {
@@ -621,8 +628,8 @@ fn requested_bytes(frame: &Frame) -> Result<Option<BytesEncoding>, &'static str>
         .map_err(|_| "`bytes` must be `array` or `base64`")
 }
 
-/// Parameters of a query that are not what was written; those of a subscription become it. MessagePack has what its
-/// writer had.
+/// Finds the parameters that JSON parsing rounded. For a query, returns them. For a subscription, restores their exact
+/// digits in place. MessagePack numbers are binary and are never rounded.
 fn rounded(message: &mut ClientMessage, frame: &Frame) -> Option<Box<RoundedParams>> {
     let Frame::Text(text) = frame else {
         return None;
@@ -637,7 +644,7 @@ fn rounded(message: &mut ClientMessage, frame: &Frame) -> Option<Box<RoundedPara
     }
 }
 
-/// The time from now to `deadline`, by the clock of this machine.
+/// Returns the time until `deadline`, according to the system clock.
 fn until(deadline: Timestamp) -> Duration {
     let micros = deadline.0.saturating_sub(Timestamp::now().0);
     Duration::from_micros(u64::try_from(micros).unwrap_or(0)).clamp(ALARM_MIN, NEVER)

@@ -1,4 +1,4 @@
-//! `GET /v1/ws`: who may open a socket, and what is agreed on before it is one.
+//! The `GET /v1/ws` handshake: checks the origin and credentials, and negotiates the protocol.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,30 +24,30 @@ use crate::http::cors::{foreign_page, is_allowed};
 use crate::http::openapi;
 use crate::http::serve::{Handover, Peer};
 
-/// A socket that is about to be.
+/// An accepted handshake, waiting for its connection to be upgraded.
 pub(crate) struct Opening {
     pub(super) sockets: Arc<Sockets>,
     pub(super) peer: SocketAddr,
-    /// Of a token on the upgrade.
+    /// The authentication from a Bearer token on the upgrade request.
     pub(super) proof: Option<Proof>,
-    /// What the query string asks for.
+    /// The protocol that the query string requests.
     pub(super) protocol: Option<Protocol>,
     pub(super) bytes: BytesEncoding,
 }
 
 /// Opens a WebSocket.
 ///
-/// Messages and close codes: docs/api/websocket.md. With a token in `Authorization` the socket is authenticated at
-/// once; otherwise its first message is `authenticate`. Pages of browsers need an origin that is allowed.
+/// See docs/api/websocket.md for the messages and close codes. A token in `Authorization` authenticates the socket
+/// immediately. Otherwise, the first message must be `authenticate`. Browsers must connect from an allowed origin.
 #[utoipa::path(get, path = "/v1/ws", tag = "live", security((), ("bearer" = [])),
     params(
         ("serialization" = Option<String>, Query, description = "`json` or `msgpack`"),
         ("compression" = Option<String>, Query, description = "`none` or `gzip`"),
         ("bytes" = Option<String>, Query, description = "BYTES values as `array` or `base64`"),
-        ("features" = Option<String>, Query, description = "separated by commas: `resync`, `auth_expiring`, `pong`, `seq`"),
+        ("features" = Option<String>, Query, description = "a comma-separated list of `resync`, `auth_expiring`, `pong`, `seq`"),
     ),
     responses(
-        (status = 101, description = "the connection is a WebSocket"),
+        (status = 101, description = "the connection was upgraded to a WebSocket"),
         (status = "4XX", body = openapi::SqlResponse),
         (status = "5XX", body = openapi::SqlResponse),
     ),
@@ -63,7 +63,7 @@ pub(crate) async fn open(
         Err(error) => return no_upgrade(&error.to_string()),
     };
     let (Some(Extension(Peer(peer))), Some(Extension(handover))) = (peer, handover) else {
-        return no_upgrade("this connection cannot be a WebSocket");
+        return no_upgrade("this connection cannot be upgraded");
     };
     let on_upgrade = hyper::upgrade::on(&mut request);
     let (parts, _) = request.into_parts();
@@ -93,12 +93,13 @@ fn no_upgrade(reason: &str) -> Response {
     response
 }
 
-/// An IPv4 peer of an IPv6 listener is an IPv4 peer.
+/// Converts an IPv4-mapped IPv6 address, as a dual-stack listener reports it, to IPv4.
 fn canonical(peer: SocketAddr) -> SocketAddr {
     SocketAddr::new(peer.ip().to_canonical(), peer.port())
 }
 
-/// The origin first: a page that may not be here learns nothing about tokens.
+/// Validates the upgrade request. The origin is checked first, so that a disallowed origin learns nothing about a
+/// token's validity.
 async fn admit(
     sockets: &Sockets,
     headers: &HeaderMap,
@@ -115,13 +116,13 @@ async fn admit(
                 "the Authorization header is not `Bearer <token>`",
             ));
         }
-        // A browser adds it by itself for a proxy in between.
+        // Basic credentials are ignored, because a browser adds them automatically for an authenticating proxy.
         Some(Authorization::Basic { .. }) | None => None,
     };
     Ok((proof, protocol, bytes))
 }
 
-/// Programs that are no browsers send no origin.
+/// Checks the `Origin` header, if there is one. Non-browser clients do not send it.
 fn check_origin(sockets: &Sockets, headers: &HeaderMap) -> Result<(), Failure> {
     let Some(origin) = headers.get(ORIGIN) else {
         return Ok(());
@@ -132,7 +133,7 @@ fn check_origin(sockets: &Sockets, headers: &HeaderMap) -> Result<(), Failure> {
     if allowed { Ok(()) } else { Err(foreign_page()) }
 }
 
-/// Whether the page comes from this server itself, by whatever name the browser reached it.
+/// Returns whether the origin is this server itself, under whichever host name the browser used.
 fn is_own(origin: &str, headers: &HeaderMap) -> bool {
     let Some(authority) = origin
         .strip_prefix("http://")
@@ -145,12 +146,12 @@ fn is_own(origin: &str, headers: &HeaderMap) -> bool {
         .is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
 }
 
-/// The query string.
+/// The parameters of the query string.
 #[derive(Default, Deserialize)]
 struct Asked {
     serialization: Option<Serialization>,
     compression: Option<Compression>,
-    /// Of old clients: only `false` asks for something, and that is the default.
+    /// A parameter of older clients. Only `false` has a meaning, and no compression is the default anyway.
     compress: Option<String>,
     features: Option<String>,
     bytes: Option<BytesEncoding>,
@@ -162,7 +163,7 @@ fn query_string(uri: &Uri) -> Result<Asked, Failure> {
     Ok(asked)
 }
 
-/// The protocol that the query string requests, if any.
+/// Returns the protocol that the query string requests, if any.
 fn protocol(uri: &Uri) -> Result<Option<Protocol>, Failure> {
     let asked = query_string(uri)?;
     let negotiated = asked.serialization.is_some()
@@ -176,7 +177,7 @@ fn protocol(uri: &Uri) -> Result<Option<Protocol>, Failure> {
     }))
 }
 
-/// Features that this server knows; a newer client may name others.
+/// Parses the feature list. Unknown features are ignored, because a newer client may send them.
 fn features(list: &str) -> Vec<Feature> {
     list.split(',')
         .map(str::trim)

@@ -1,4 +1,4 @@
-//! Who may come in: passwords, tokens, API keys, providers, sessions and the cookies of browsers.
+//! Authentication tests: passwords, tokens, API keys, OIDC providers, sessions and browser cookies.
 
 mod api_keys;
 mod credentials;
@@ -20,12 +20,12 @@ use serde_json::{Value, json};
 use crate::harness::{Answer, ROOT_PASSWORD, TestNode, USER_PASSWORD};
 use crate::ws::client::{Client, Ending};
 
-/// Signs the tokens of servers whose tokens a test forges.
+/// A known signing secret, for tests that forge tokens.
 const JWT_SECRET: &str = "a-secret-of-the-tests-with-enough-bytes";
 
 const INVALID: &str = "INVALID_CREDENTIALS";
 
-/// How a socket ends whose credentials have.
+/// The close code of a socket whose credentials expired or were revoked.
 const ENDED: Ending = Ending(Some(4401));
 
 async fn log_in(node: &TestNode, user: &str) -> Answer {
@@ -53,7 +53,7 @@ fn field(answer: &Answer, name: &str) -> String {
         .to_owned()
 }
 
-/// Access and refresh token of a new session.
+/// Logs in and returns the access token and the refresh token.
 async fn session(node: &TestNode, user: &str) -> (String, String) {
     tokens(&log_in(node, user).await)
 }
@@ -86,19 +86,19 @@ async fn sql_with(node: &TestNode, token: &str) -> Answer {
     .await
 }
 
-/// The user that a token stands for, or the code by which it is refused.
+/// Returns the user that a token authenticates, or the error code with which it is rejected.
 async fn who(node: &TestNode, token: &str) -> String {
     let answer = sql_with(node, token).await;
     let user = answer.json()["results"][0]["rows"][0][0].clone();
     user.as_str().map_or_else(|| answer.code(), str::to_owned)
 }
 
-/// Of a client that asks for no feature, and so is closed for no token's age.
+/// Opens a socket that negotiates no features, so the expiry of its token does not close it.
 async fn socket(node: &TestNode, token: &str) -> Client {
     Client::open_by_token(node, token, Value::Null).await
 }
 
-/// The key that `CREATE API KEY` with these words gives.
+/// Runs `CREATE API KEY` with these clauses and returns the key.
 async fn api_key(node: &TestNode, words: &str) -> String {
     let created = rows(node, &format!("CREATE API KEY {words}")).await;
     created[0][2].as_str().unwrap().to_owned()
@@ -108,7 +108,7 @@ async fn rows(node: &TestNode, sql: &str) -> Value {
     node.sql_ok("root", sql).await["results"][0]["rows"].take()
 }
 
-/// Fails after longer than any machine takes.
+/// Waits until a condition holds. Panics after a generous timeout.
 async fn until(holds: impl AsyncFn() -> bool) {
     let waiting = async {
         while !holds().await {
@@ -119,7 +119,7 @@ async fn until(holds: impl AsyncFn() -> bool) {
     waited.expect("the condition comes true");
 }
 
-/// A token is good for nothing any more.
+/// Asserts that every route rejects the token.
 async fn assert_void(node: &TestNode, token: &str) {
     for answer in [
         me(node, token).await,
@@ -142,7 +142,7 @@ async fn assert_void(node: &TestNode, token: &str) {
     );
 }
 
-/// What a token says.
+/// Decodes a token's claims without verifying it.
 fn claims(token: &str) -> Value {
     let payload = token.split('.').nth(1).unwrap();
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).unwrap()).unwrap()

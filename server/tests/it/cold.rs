@@ -1,4 +1,4 @@
-//! The cold tier as an administrator meets it: policies, folders, damage, backups and recovery.
+//! The cold tier from an administrator's point of view: flush policies, directories, corruption, backups and recovery.
 
 mod buckets;
 mod client_compatibility;
@@ -33,12 +33,12 @@ fn last_rows(answer: &Value) -> Value {
     answer["results"].as_array().unwrap().last().unwrap()["rows"].clone()
 }
 
-/// Runs statements as root, and gives the rows of the last.
+/// Runs statements as root and returns the rows of the last one.
 async fn run(node: &TestNode, statements: &[&str]) -> Value {
     last_rows(&node.sql_ok("root", &statements.join("; ")).await)
 }
 
-/// The message of a statement that must fail with that code.
+/// Runs a statement that must fail with `code`, and returns the error message.
 async fn refusal(node: &TestNode, sql: &str, code: &str) -> String {
     let answer = node.sql("root", sql).await;
     assert_eq!(answer["error"]["code"], code, "{sql}: {answer}");
@@ -52,7 +52,7 @@ async fn until(node: &TestNode, sql: &str, rows: Value) {
     }
 }
 
-/// The segments in a folder, oldest first. They are those of its manifest.
+/// Returns the segments in a directory, oldest first, and checks that they match its manifest.
 fn segments_in(folder: &Path) -> Vec<PathBuf> {
     let manifest: Value =
         serde_json::from_slice(&fs::read(folder.join("manifest.json")).unwrap()).unwrap();

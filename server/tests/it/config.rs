@@ -1,4 +1,4 @@
-//! Starting the real program: its arguments, its configuration, and why it does not start.
+//! Startup of the real binary: its arguments, its configuration and its startup errors.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
@@ -24,7 +24,7 @@ fn folder() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-/// Runs the program to its end.
+/// Runs the binary until it exits.
 fn run(folder: &Path, arguments: &[&str]) -> Output {
     program(folder).args(arguments).output().unwrap()
 }
@@ -33,7 +33,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// The program ended with failure, said nothing but why, and this is why.
+/// Asserts that the binary failed, printed nothing to standard output, and reported these reasons.
 fn check_failure(output: &Output, reasons: &[&str]) {
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
@@ -87,7 +87,7 @@ fn a_data_folder_that_cannot_be_made_is_named() {
     let folder = folder();
     std::fs::write(folder.path().join("file"), "").unwrap();
     let output = run(folder.path(), &["--port", "0", "--data-dir", "file/data"]);
-    check_failure(&output, &["cannot use the data folder file/data"]);
+    check_failure(&output, &["cannot use the data directory file/data"]);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_weak_first_password_is_refused() {
         .unwrap();
     check_failure(
         &output,
-        &["the first password of root", "at least 8 characters"],
+        &["the initial root password", "at least 8 characters"],
     );
 }
 
@@ -267,7 +267,7 @@ fn a_check_names_variables_that_are_no_settings() {
     }
 }
 
-/// The program while it runs; killed when dropped.
+/// A running server process, which is killed when it is dropped.
 struct Running(Child);
 
 impl Drop for Running {
@@ -277,7 +277,7 @@ impl Drop for Running {
     }
 }
 
-/// Starts without a password in the environment and reads what is said until the server is ready.
+/// Starts the binary without a root password in the environment, and returns its output up to the ready line.
 fn start(folder: &Path) -> (Running, Vec<String>) {
     let mut command = program(folder);
     command
@@ -308,7 +308,7 @@ fn a_server_stops_in_order_from_the_moment_that_it_is_ready() {
     let folder = folder();
     let (mut running, _) = start(folder.path());
     let pid = i32::try_from(running.0.id()).unwrap();
-    // SAFETY: a signal to a child that was not waited for, so that its id is still its own.
+    // SAFETY: the child has not been reaped, so its pid cannot have been reused.
     unsafe { libc::kill(pid, libc::SIGTERM) };
     let status = running.0.wait().unwrap();
     assert!(status.success(), "{status}");

@@ -1,4 +1,4 @@
-//! The server is killed while it is written to, and forgets nothing that it acknowledged (I12).
+//! Kills the server during writes, and checks that no acknowledged write is lost (I12).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use crate::harness::ServerProcess;
 use crate::text_generator::Numbers;
 
 const WRITERS: u64 = 8;
-/// Kills in the short form; `KALAMDB_LONG_TESTS=1` does thirty.
+/// The number of kills by default. `KALAMDB_LONG_TESTS=1` raises it to thirty.
 const KILLS: u64 = 5;
 const KILLS_LONG: u64 = 30;
-/// Acknowledged writes that a round waits for before it kills.
+/// The number of acknowledged writes that each round waits for before the kill.
 const WRITES_OF_A_ROUND: u64 = 200;
 
-/// What one writer knows: the value that was acknowledged for each id, or `None` after an acknowledged delete; and the
-/// write whose answer never came.
+/// One writer's record of its writes. `rows` has the acknowledged value of each id, or `None` after an acknowledged
+/// delete. `in_doubt` is the write that got no response.
 #[derive(Default)]
 struct Ledger {
     rows: BTreeMap<u64, Option<String>>,
@@ -139,7 +139,7 @@ async fn write(
     ledger
 }
 
-/// Compares the table with the ledgers, settles what was in doubt, and returns the highest sequence number.
+/// Compares the table with the ledgers, resolves the in-doubt writes, and returns the highest sequence number.
 async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) -> u64 {
     let answer = server.sql_ok("SELECT id, body, _seq FROM app.t").await;
     let mut stored: BTreeMap<u64, String> = BTreeMap::new();
@@ -165,7 +165,7 @@ async fn check(server: &ServerProcess, ledgers: &mut [Ledger], last_seq: u64) ->
         }
     }
     assert!(stored.is_empty(), "rows that nobody wrote: {stored:?}");
-    // A row written now comes after everything that was acknowledged before the kill.
+    // A new row must get a higher sequence number than everything acknowledged before the kill.
     let written = server
         .sql_ok("INSERT INTO app.t (id, body) VALUES (-1, 'x') RETURNING _seq")
         .await;
@@ -273,7 +273,7 @@ async fn i12_a_failed_fdatasync_stops_writes_at_once() {
     server.stop().await;
 }
 
-/// strace says on its standard error when it holds all threads.
+/// Waits until strace reports on standard error that it has attached to all threads.
 fn wait_until_attached(output: impl std::io::Read + Send + 'static) {
     use std::io::{BufRead, BufReader};
     let mut lines = BufReader::new(output).lines().map_while(Result::ok);

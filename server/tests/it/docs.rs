@@ -1,4 +1,4 @@
-//! Runs every SQL block of the documents, from top to bottom, each page against a server of its own. A block marked
+//! Runs every SQL block in the documentation from top to bottom, with a fresh server for each page. A block marked
 //! `sql error=CODE` must fail with that code.
 
 use std::collections::BTreeSet;
@@ -10,10 +10,10 @@ use serde_json::json;
 use crate::harness::{Answer, TestNode};
 use crate::package_folder;
 
-/// A fenced block.
+/// A fenced SQL block.
 struct Block {
     line: usize,
-    /// The code that it must fail with.
+    /// The error code that the block must fail with, if any.
     error: Option<String>,
     sql: String,
 }
@@ -45,7 +45,7 @@ fn blocks(text: &str) -> Vec<Block> {
     blocks
 }
 
-/// Every document with SQL.
+/// Returns every page that contains SQL, with its blocks.
 fn documents() -> Vec<(PathBuf, Vec<Block>)> {
     let root = package_folder().parent().unwrap().to_owned();
     let mut paths = vec![root.join("README.md")];
@@ -72,7 +72,7 @@ fn documents() -> Vec<(PathBuf, Vec<Block>)> {
         .collect()
 }
 
-/// Names and kinds of the metrics, in the server and in the document.
+/// Compares the names and types of the served metrics with those in `docs/operations.md`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metrics_are_those_of_the_document() {
     let node = TestNode::start().await;
@@ -98,7 +98,7 @@ async fn metrics_are_those_of_the_document() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sql_of_the_documents_runs() {
     let documents = documents();
-    assert!(documents.len() >= 3, "the documents moved");
+    assert!(documents.len() >= 3, "the documentation has moved");
     let mut failures = Vec::new();
     for (path, blocks) in documents {
         let node = TestNode::start().await;

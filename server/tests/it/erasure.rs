@@ -1,4 +1,4 @@
-//! The purge of a dropped user removes that user's data from every file of the data directory.
+//! Purging a dropped user erases that user's data from every file in the data directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,8 @@ use serde_json::json;
 
 use crate::harness::TestNode;
 
-/// Each place gets its own canary. They share no text, so that compression and key prefixes hide none of them.
+/// One canary string for each place where user data is stored. They share no substrings, so compression and key prefix
+/// encoding cannot hide them.
 const CANARIES: [(&str, &str); 15] = [
     ("{email}", "q7zk1vb9xw"),
     ("{cold key}", "00m4hj2trd"),
@@ -30,7 +31,7 @@ const CANARIES: [(&str, &str); 15] = [
     ("{other user}", "b8qe5am2ro"),
 ];
 
-/// A row of a shared table, and a row of another user.
+/// The canaries that must survive: another user's row and a row of a shared table.
 const KEPT: [&str; 2] = ["{other user}", "{shared canary}"];
 
 fn planted(text: &str) -> String {
@@ -50,7 +51,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     entries.flat_map(|entry| under(entry.path())).collect()
 }
 
-/// The places whose canaries are in files, each with those files.
+/// Returns each place whose canary is still on disk, with the files that contain it.
 fn found(data: &Path) -> Vec<(&'static str, Vec<PathBuf>)> {
     let read = |path: PathBuf| {
         Some((

@@ -1,11 +1,11 @@
-//! The programs under `docs/examples` do what their first lines say.
+//! Checks that the scripts in `docs/examples` do what their header comments say.
 
 use serde_json::{Value, json};
 
 use crate::harness::{ROOT_PASSWORD, TestNode};
 use crate::package_folder;
 
-/// Runs a script against the node and returns its answers in order.
+/// Runs a script against the node and returns its responses in order.
 async fn run(node: &TestNode, script: &str, variables: &[(&str, &str)]) -> Vec<Value> {
     let path = package_folder().join("../docs/examples").join(script);
     let mut command = std::process::Command::new("bash");

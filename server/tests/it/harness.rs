@@ -1,5 +1,5 @@
-//! A server of a test's own, with its data in a temporary folder and a free port: in this process ([`TestNode`]), or as
-//! the real program that can be killed ([`ServerProcess`]).
+//! Starts a private server for a test, with a temporary data directory and a free port. It runs either in-process
+//! ([`TestNode`]) or as the real binary, which can be killed ([`ServerProcess`]).
 
 mod process;
 mod response;
@@ -21,19 +21,19 @@ pub use response::Answer;
 
 pub const ROOT_PASSWORD: &str = "root-password-of-tests";
 
-/// Password of every user that [`TestNode::create_user`] makes.
+/// The password of every user that [`TestNode::create_user`] creates.
 pub const USER_PASSWORD: &str = "user-password-of-tests";
 
-/// The data folder inside a test's own folder.
+/// The name of the data directory inside a test's temporary directory.
 const DATA: &str = "data";
 
-/// A server in this process.
+/// An in-process server.
 pub struct TestNode {
     node: Node,
     folder: TempDir,
     settings: BTreeMap<String, String>,
     client: reqwest::Client,
-    /// Access tokens by user.
+    /// The cached access token of each user.
     tokens: Mutex<BTreeMap<String, String>>,
     users: Mutex<BTreeSet<String>>,
 }
@@ -43,12 +43,12 @@ impl TestNode {
         Self::start_with(&[]).await
     }
 
-    /// With settings by the names that they have in the environment.
+    /// Starts a server with settings given by their environment variable names.
     pub async fn start_with(settings: &[(&str, &str)]) -> Self {
         Self::start_with_routes(settings, Router::new()).await
     }
 
-    /// With routes of the test beside the server's own.
+    /// Starts a server with extra routes supplied by the test.
     pub async fn start_with_routes(settings: &[(&str, &str)], routes: Router) -> Self {
         let settings = settings
             .iter()
@@ -75,12 +75,12 @@ impl TestNode {
         self.node.stop().await;
     }
 
-    /// Stops and starts again in the same folder.
+    /// Restarts the server on the same data directory.
     pub async fn restart(self) -> Self {
         self.restart_after(|_| ()).await
     }
 
-    /// Stops, has something done to the data folder, and starts again.
+    /// Stops the server, runs `work` on its data directory, and starts it again.
     pub async fn restart_after(self, work: impl FnOnce(&Path)) -> Self {
         let Self {
             node,
@@ -116,19 +116,19 @@ impl TestNode {
         self.client.post(self.url() + path)
     }
 
-    /// A statement request of a user, to be completed and sent.
+    /// Builds a SQL request as `user`, for the test to extend and send.
     pub async fn sql_request(&self, user: &str, body: &Value) -> RequestBuilder {
         self.post("/v1/api/sql")
             .bearer_auth(self.token(user).await)
             .json(body)
     }
 
-    /// The whole answer of a request body.
+    /// Sends a SQL request body and returns the full HTTP response.
     pub async fn answer(&self, user: &str, body: &Value) -> Answer {
         Answer::of(self.sql_request(user, body).await).await
     }
 
-    /// Makes an account unless it is there.
+    /// Creates an account unless the harness has already done so.
     pub async fn create_user(&self, name: &str, role: &str) {
         if self.users.lock().unwrap().insert(name.to_owned()) {
             let sql = format!("CREATE USER '{name}' WITH PASSWORD '{USER_PASSWORD}' ROLE '{role}'");
@@ -136,12 +136,12 @@ impl TestNode {
         }
     }
 
-    /// The answer of a statement, whatever it is.
+    /// Runs a statement and returns the response body, whether it succeeded or not.
     pub async fn sql(&self, user: &str, sql: &str) -> Value {
         self.post_sql(user, &json!({"sql": sql})).await
     }
 
-    /// The answer of a statement in a namespace.
+    /// Runs a statement in a namespace and returns the response body.
     pub async fn sql_in(&self, user: &str, namespace: &str, sql: &str) -> Value {
         self.post_sql(user, &json!({"sql": sql, "namespace_id": namespace}))
             .await
@@ -152,14 +152,14 @@ impl TestNode {
             .await
     }
 
-    /// The answer of a statement that must succeed.
+    /// Runs a statement that must succeed, and returns the response body.
     pub async fn sql_ok(&self, user: &str, sql: &str) -> Value {
         let answer = self.sql(user, sql).await;
         assert_eq!(answer["status"], "success", "{sql}: {answer}");
         answer
     }
 
-    /// The answer of a request body.
+    /// Sends a SQL request body and returns the response body.
     pub async fn post_sql(&self, user: &str, body: &Value) -> Value {
         let token = self.token(user).await;
         let request = self
@@ -170,7 +170,7 @@ impl TestNode {
         request.send().await.unwrap().json().await.unwrap()
     }
 
-    /// The answer of a statement by a user whose password the test knows.
+    /// Runs a statement as a user who logs in with the given password.
     pub async fn sql_with_password(&self, user: &str, password: &str, sql: &str) -> Value {
         let known = self.tokens.lock().unwrap().contains_key(user);
         if !known {
@@ -180,7 +180,7 @@ impl TestNode {
         self.sql(user, sql).await
     }
 
-    /// An access token of root or of a user that the harness made.
+    /// Returns an access token for root or for a user that the harness created.
     pub async fn token(&self, user: &str) -> String {
         let known = self.tokens.lock().unwrap().get(user).cloned();
         if let Some(token) = known {
@@ -213,7 +213,7 @@ fn config(folder: &TempDir, settings: &BTreeMap<String, String>) -> Config {
     Config::load(None, environment, &overrides).unwrap()
 }
 
-/// A server that listens on every address is reached on this machine's own.
+/// Replaces a wildcard listen address with the loopback address.
 fn reachable(address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
@@ -223,10 +223,10 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 }
 
 pub fn client() -> reqwest::Client {
-    // The client library needs to know who does its cryptography, also for plain HTTP. The first call wins.
+    // reqwest needs a crypto provider even for plain HTTP. Only the first call installs one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
-        // Tests count connections: none is kept beside the one in use.
+        // Some tests count connections, so keep no spare ones.
         .pool_max_idle_per_host(1)
         .no_proxy()
         .tcp_nodelay(true)

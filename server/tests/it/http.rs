@@ -1,4 +1,4 @@
-//! HTTP as clients meet it: every route of the contract, the exact form of its answers, and what is refused.
+//! HTTP API tests: every route, the exact format of its responses, and the requests that it rejects.
 
 mod disconnect;
 mod disk_failures;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::harness::{Answer, TestNode};
 
-/// The keys of an object, sorted.
+/// Returns the sorted keys of a JSON object.
 fn keys(object: &Value) -> Vec<&str> {
     let mut keys: Vec<&str> = object
         .as_object()
@@ -27,7 +27,7 @@ fn keys(object: &Value) -> Vec<&str> {
     keys
 }
 
-/// The value of a metric, by its name with labels.
+/// Returns the value of a metric, given its name with labels.
 async fn metric(node: &TestNode, name: &str) -> f64 {
     let answer = Answer::of(node.get("/metrics")).await;
     let value = answer
@@ -37,7 +37,7 @@ async fn metric(node: &TestNode, name: &str) -> f64 {
     value.unwrap_or_else(|| panic!("no {name}: {}", answer.text()))
 }
 
-/// Waits until a metric fulfils a condition.
+/// Waits until a metric satisfies a condition.
 async fn wait_for_metric(node: &TestNode, name: &str, condition: impl Fn(f64) -> bool) {
     while !condition(metric(node, name).await) {
         tokio::task::yield_now().await;

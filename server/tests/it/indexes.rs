@@ -1,6 +1,6 @@
-//! An index is built while others write, and the server is killed in the middle.
+//! Builds an index during concurrent writes, and kills the server halfway through.
 //!
-//! `KALAMDB_LONG_TESTS=1` does it with a million rows.
+//! `KALAMDB_LONG_TESTS=1` uses a million rows.
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ async fn rows(server: &ServerProcess, sql: &str) -> Value {
     server.sql_ok(sql).await["results"][0]["rows"].take()
 }
 
-/// The older half of the rows is cold.
+/// Starts a server with `count` rows, the older half of which is flushed.
 async fn filled(count: u64) -> ServerProcess {
     let server = ServerProcess::start(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "600000")]).await;
     server
@@ -43,7 +43,7 @@ async fn filled(count: u64) -> ServerProcess {
     server
 }
 
-/// Begins a build, and gives its job once that has made so many entries.
+/// Starts an index build, and returns its job id once it has written `entries` entries.
 async fn half_built(server: &ServerProcess, entries: u64) -> String {
     let running = format!(
         "SELECT job_id FROM system.jobs WHERE status = 'running' AND (result->>'entries')::BIGINT >= {entries}"
@@ -57,12 +57,12 @@ async fn half_built(server: &ServerProcess, entries: u64) -> String {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        // It was over before anybody saw it.
+        // The build finished before it could be observed.
         server.sql_ok("DROP INDEX by_room").await;
     }
 }
 
-/// Until the server is gone or it is told to stop; says how many writes were acknowledged.
+/// Writes until the server dies or `stop` is set. Returns the number of acknowledged writes.
 async fn write(session: Session, seed: u64, count: u64, stop: watch::Receiver<bool>) -> u64 {
     const WRITES: [&str; 3] = [
         "INSERT INTO t VALUES ($1, $2) ON CONFLICT DO NOTHING",

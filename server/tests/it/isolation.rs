@@ -1,11 +1,11 @@
-//! Two users run the same statements and never see a byte of each other (I8).
+//! Two users run the same statements and never see any of each other's data (I8).
 
 use serde_json::{Value, json};
 
 use crate::harness::TestNode;
 
-/// Every form is run by both users, in both orders, so that whatever one of them leaves in a cache meets the other.
-/// `{me}` stands for the caller's own marker.
+/// The statements under test. Both users run each one, in both orders, so that anything one of them leaves in a cache
+/// is exposed to the other. `{me}` is replaced with the caller's own marker.
 const FORMS: &[&str] = &[
     // Reading.
     "SELECT * FROM notes",
@@ -106,7 +106,7 @@ const FORMS: &[&str] = &[
     "INSERT INTO notes (id) VALUES ('not a number')",
     "UPDATE notes SET id = 5 WHERE id = 1",
     "SELECT * FROM notes WHERE",
-    // Becoming somebody else.
+    // Impersonation.
     "EXECUTE AS USER '{other}' (SELECT * FROM notes)",
     "EXECUTE AS USER 'nobody' (SELECT * FROM notes)",
     "SELECT * FROM notes WHERE owner = '{other}'",
@@ -122,7 +122,7 @@ async fn i8_same_text_gives_each_user_only_their_own_rows() {
         for form in FORMS {
             for me in order {
                 let other = if me == "alice" { "bob" } else { "alice" };
-                // Only the markers differ between the two texts, and most forms have none.
+                // The two users' statements differ only in their markers, and most have none.
                 let sql = form.replace("{me}", me).replace("{other}", other);
                 let answer = node.sql_in(me, "app", &sql).await;
                 assert_no_trace(&answer, me, other, &sql);
@@ -205,7 +205,8 @@ async fn prepare(node: &TestNode) {
     }
 }
 
-/// `{t}` is a table that exists but is hidden from the caller, or one of the same length that does not exist.
+/// Statements in which `{t}` is either a table hidden from the caller or a missing table with a name of the same
+/// length.
 const PROBES: &[&str] = &[
     "SELECT * FROM secret.{t}",
     "SELECT id FROM secret.{t} WHERE id = 1",

@@ -1,5 +1,5 @@
-//! The server as its users see it.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+//! End-to-end tests of the server, through its public interfaces.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod auth;
 mod cold;
@@ -21,8 +21,8 @@ mod text_generator;
 mod topics;
 mod ws;
 
-/// Where `Cargo.toml` of the server is. Asked at run time: a test that was compiled in another clone of the repository
-/// must not read that clone's files.
+/// Returns the directory of the server's `Cargo.toml`. It is read at run time, so that a test binary compiled in
+/// another clone of the repository does not read that clone's files.
 fn package_folder() -> std::path::PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }

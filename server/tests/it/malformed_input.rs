@@ -1,15 +1,15 @@
-//! Malformed and hostile input: typed answers, no panic, no growth.
+//! Malformed and hostile input must produce typed errors, without panics or memory growth.
 
 use serde_json::{Value, json};
 
 use crate::harness::ServerProcess;
 use crate::text_generator::{Numbers, message};
 
-/// Inputs of the short form; `KALAMDB_LONG_TESTS=1` sends ten times as many.
+/// The number of inputs by default. `KALAMDB_LONG_TESTS=1` sends ten times as many.
 const INPUTS: u64 = 10_000;
 const GROWTH_MAX_KIB: u64 = 64 * 1_024;
 
-/// Words from which statements are put together: the vocabulary of the contract and what breaks parsers.
+/// The words from which random statements are built: SQL keywords, and tokens that tend to break parsers.
 const WORDS: &[&str] = &[
     "SELECT",
     "FROM",
@@ -184,7 +184,7 @@ async fn check_answer(answer: reqwest::Response, body: &[u8]) {
     );
 }
 
-/// A request body and the value of its Authorization header.
+/// Generates a request body and the value of its Authorization header.
 fn input(numbers: &mut Numbers, token: &str) -> (Vec<u8>, String) {
     let bearer = format!("Bearer {token}");
     match numbers.below(10) {
@@ -222,7 +222,7 @@ fn mutated(numbers: &mut Numbers, sound: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Header values that HTTP allows and that are no valid token.
+/// Generates a header value that is legal in HTTP but is not a valid token.
 fn wrong_token(numbers: &mut Numbers, bearer: &str) -> String {
     match numbers.below(5) {
         0 => "Bearer ".into(),

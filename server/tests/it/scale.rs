@@ -1,4 +1,4 @@
-//! A thousand users with real text: everybody reads exactly what they wrote, also after a restart.
+//! A thousand users write realistic text. Each one reads back exactly their own rows, including after a restart.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use crate::text_generator::{Numbers, message};
 
 const USERS: u64 = 1_000;
 const MESSAGES_OF_A_USER: u64 = 100;
-/// Rows in one INSERT.
+/// The number of rows per INSERT.
 const BATCH: u64 = 50;
 
 fn name(user: u64) -> String {
     format!("person_{user:04}")
 }
 
-/// What a user writes: id and text.
+/// Returns the ids and texts that a user writes.
 fn messages_of(user: u64) -> BTreeMap<i64, String> {
     let mut numbers = Numbers::seeded(user + 1);
     (0..MESSAGES_OF_A_USER)

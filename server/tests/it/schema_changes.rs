@@ -1,4 +1,4 @@
-//! Warnings from schema changes, and failed backfills. `tests/sql/tables` has the results.
+//! The warnings of schema changes, and failed backfills. The resulting data is tested in `tests/sql/tables`.
 
 use serde_json::{Value, json};
 

@@ -1,6 +1,7 @@
-//! Every form of the SQL contract (`docs/reference/sql.md`) has a record in `tests/sql`, and every error code a test.
+//! Checks that every statement form in `docs/reference/sql.md` has a record in `tests/sql`, and that every error code
+//! has a test.
 //!
-//! In a form, `_` stands for one word, text or number and `…` for anything; case does not matter.
+//! In a form, `_` matches one word, string or number, and `…` matches anything. Matching is case-insensitive.
 
 use crate::package_folder;
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use sqllogictest::{ExpectedError, QueryExpect, Record, StatementExpect};
 
 use crate::sql_logic::{SqlRecord, files};
 
-/// Forms that work.
+/// The supported forms.
 const SUPPORTED: &[&str] = &[
     // Indexes.
     "CREATE INDEX _ ON _ ( _ )",
@@ -238,7 +239,8 @@ const SUPPORTED: &[&str] = &[
     "SYSTEM . MANIFEST",
 ];
 
-/// Forms that work on what no record can make, such as an open socket: they are recorded with it missing.
+/// Supported forms that need an object which a record cannot create, such as an open socket. Their records expect the
+/// error for a missing object.
 const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
     ("KILL LIVE QUERY _", ErrorCode::NotFound),
     ("KILL QUERY _", ErrorCode::NotFound),
@@ -247,7 +249,7 @@ const WITHOUT_OBJECT: &[(&str, ErrorCode)] = &[
     ("STORAGE DISCARD _ FILE _", ErrorCode::NotFound),
 ];
 
-/// Forms of the language that are answered with `UNSUPPORTED`.
+/// The forms that fail with `UNSUPPORTED`.
 const UNSUPPORTED: &[&str] = &[
     "BACKUP DATABASE TO _",
     "RESTORE DATABASE FROM _",
@@ -264,7 +266,7 @@ const UNSUPPORTED: &[&str] = &[
     "CLUSTER REBALANCE",
 ];
 
-/// Forms of older versions, refused with a hint at the new one.
+/// Forms from older versions, which are rejected with a hint that names their replacement.
 const REPLACED: &[&str] = &[
     "ALTER NAMESPACE _ SET OPTIONS",
     "AS USER _",
@@ -274,14 +276,14 @@ const REPLACED: &[&str] = &[
     "SELECT _DELETED",
 ];
 
-/// Codes that nothing gives yet, with the reason.
+/// The error codes that nothing returns yet, each with the reason.
 const CODES_NOT_GIVEN: &[(ErrorCode, &str)] = &[
     (ErrorCode::NotLeader, "comes with clusters"),
     (ErrorCode::ClusterUnavailable, "comes with clusters"),
     (ErrorCode::LeaderNotAvailable, "comes with clusters"),
 ];
 
-/// Words, texts and punctuation in upper case.
+/// Splits SQL into upper-case words, strings and punctuation.
 fn tokens(sql: &str) -> Vec<String> {
     let mut tokens = Vec::new();
     let mut rest = sql.chars().peekable();
@@ -332,7 +334,7 @@ fn is_operand(token: &str) -> bool {
     token.starts_with(|c: char| c.is_alphanumeric() || "_$'\"".contains(c))
 }
 
-/// What a record expects: `Ok`, or the code of its error.
+/// Returns a record's SQL and its expected outcome: `Ok`, or an error code.
 fn expectation(record: &SqlRecord) -> Option<(&str, Result<(), String>)> {
     let code = |error: &ExpectedError| match error {
         ExpectedError::Inline(regex) => regex.as_str().to_owned(),
@@ -445,7 +447,7 @@ fn every_error_code_has_a_test() {
     );
 }
 
-/// The Rust tests of all crates of the server, but for this file.
+/// Returns the Rust test files of all server crates, except this file.
 fn rust_tests() -> Vec<PathBuf> {
     let mut folders = vec![package_folder()];
     let mut found = Vec::new();

@@ -1,7 +1,11 @@
-//! Runs `tests/sql/**/*.slt` through HTTP against one server. Each file starts in an empty namespace of its own,
-//! `slt_<path>`. `connection NAME` runs the next record as the user NAME, who is made when first named: as service or
-//! dba if the name begins so, else with role user. Without it records run as root. A last line `-- params: […]` gives
-//! parameters. Errors are matched by code. Every file runs in each [`Mode`], and must give the same.
+//! Runs `tests/sql/**/*.slt` over HTTP against one server.
+//!
+//! - Each file starts in its own empty namespace, `slt_<path>`.
+//! - Records run as root. `connection NAME` runs the next record as the user NAME, who is created on first use. A name
+//!   that starts with `service` or `dba` gets that role, and any other name gets the role `user`.
+//! - A final line `-- params: […]` supplies parameters.
+//! - Errors are matched by code.
+//! - Every file runs in each [`Mode`], and must produce the same results.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,7 +24,7 @@ pub(crate) type SqlRecord = Record<DefaultColumnType>;
 
 const ROOT: &str = "root";
 
-/// Every file with its records, in order of path.
+/// Returns every file with its records, sorted by path.
 pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
     let mut folders = vec![package_folder().join("tests/sql")];
     let mut paths = BTreeSet::new();
@@ -41,14 +45,15 @@ pub(crate) fn files() -> Vec<(PathBuf, Vec<SqlRecord>)> {
     paths.into_iter().map(read).collect()
 }
 
-/// Where the rows are when a statement meets them.
+/// The storage state and execution path under which the files run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Hot,
-    /// Hot, and the planner answers every query that does not name its rows by key.
+    /// Rows stay hot, and every query except a primary key lookup goes through the planner.
     Planned,
     Flushed,
-    /// Flushed after every other INSERT only, so that updates and deletes meet both kinds and leave dead rows behind.
+    /// Rows are flushed after every second INSERT, so updates and deletes hit both hot and cold rows and leave dead
+    /// rows behind.
     Mixed,
     Compacted,
 }
@@ -108,14 +113,14 @@ fn namespace_of(path: &Path) -> String {
     )
 }
 
-/// Runs all records, also after one that fails, and says which did.
+/// Runs all records, continuing after a failure, and returns the failures.
 async fn run_file(
     node: &Arc<TestNode>,
     namespace: &str,
     records: Vec<SqlRecord>,
     mode: Mode,
 ) -> Vec<String> {
-    // The runner makes a connection when its name first occurs, without telling the name.
+    // The runner opens a connection when its name first occurs, but does not pass the name to this callback.
     let user = Arc::new(Mutex::new(ROOT.to_owned()));
     let make = || {
         let session = Session {
@@ -156,14 +161,14 @@ async fn run_file(
     failures
 }
 
-/// One user in one namespace.
+/// A sqllogictest connection: one user in one namespace.
 struct Session {
     node: Arc<TestNode>,
     user: String,
     namespace: String,
 }
 
-/// An error as a record sees it: its code comes first.
+/// A SQL error, displayed with its code first so that records can match it.
 #[derive(Debug)]
 struct Refused {
     code: String,
@@ -233,7 +238,7 @@ impl Session {
     }
 }
 
-/// What the last statement of a request gave.
+/// Converts the result of a request's last statement to sqllogictest output.
 fn output_of(result: Option<&Json>) -> DBOutput<DefaultColumnType> {
     let Some(result) = result else {
         return DBOutput::StatementComplete(0);

@@ -1,6 +1,6 @@
-//! Text of the shapes that people really send: short and long, emoji, right-to-left, JSON, code.
+//! Generates realistic message text: short and long, with emoji, right-to-left scripts, JSON and code.
 
-/// Deterministic numbers: the same seed gives the same text everywhere (xorshift64*, Vigna 2014).
+/// A deterministic random number generator (xorshift64*, Vigna 2014). A seed produces the same text on every platform.
 pub struct Numbers(u64);
 
 impl Numbers {
@@ -15,7 +15,7 @@ impl Numbers {
         self.0.wrapping_mul(0x2545_F491_4F6C_DD1D)
     }
 
-    /// Below `end`.
+    /// Returns a number in `0..end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end
     }
@@ -66,7 +66,7 @@ const CODE: &[&str] = &[
     "if (a && b || !c) { return \"\\u0000\"; }\n",
 ];
 
-/// A message of 1 to 4,000 characters; most are short, as in a real chat.
+/// Generates a message of 1 to 4,000 characters. Most are short, as in a real chat.
 pub fn message(numbers: &mut Numbers) -> String {
     let limit = match numbers.below(100) {
         0 => 4_000,

@@ -1,4 +1,5 @@
-//! Topics, as their consumers see them. What one statement after the other can show is in `tests/sql/topics`.
+//! Topics from the consumers' point of view. Behaviour that sequential statements can show is tested in
+//! `tests/sql/topics`.
 
 mod access;
 mod chaos;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::harness::TestNode;
 
-/// How often a condition is asked for.
+/// The polling interval for conditions.
 const POLL: Duration = Duration::from_millis(10);
 
 const SETUP: &str = "CREATE NAMESPACE ai;
@@ -26,7 +27,7 @@ const SETUP: &str = "CREATE NAMESPACE ai;
     CREATE USER 'ann' WITH INTERNAL ROLE user;
     CREATE USER 'bob' WITH INTERNAL ROLE user";
 
-/// A server with [`SETUP`] and the service `bot`.
+/// Starts a server with [`SETUP`] and the service `bot`.
 async fn start() -> TestNode {
     start_with(&[]).await
 }
@@ -43,7 +44,7 @@ async fn run_as(node: &TestNode, user: &str, sql: &str) {
     node.sql_ok("root", &sql).await;
 }
 
-/// A note for each of the users in turn, with the ids from `first` on.
+/// Inserts one note for each of the users in turn, with ids starting at `first`.
 async fn write(node: &TestNode, first: u32, users: &[&str]) {
     for (id, user) in (first..).zip(users) {
         let sql = format!("INSERT INTO ai.notes VALUES ({id}, 'note of {user}')");
@@ -51,7 +52,7 @@ async fn write(node: &TestNode, first: u32, users: &[&str]) {
     }
 }
 
-/// The columns of `system.topics` for the group `g` of `ai.news`; null until it has begun.
+/// Returns columns of `system.topics` for the group `g` of `ai.news`, or null if the group does not exist yet.
 async fn of_group(node: &TestNode, columns: &str) -> Value {
     let sql = format!(
         "SELECT {columns} FROM system.topics WHERE topic_id = 'ai.news' AND group_id = 'g'"
@@ -65,7 +66,7 @@ async fn until_group_has(node: &TestNode, column: &str, value: u64) {
     }
 }
 
-/// A socket of `bot`.
+/// Opens a socket as `bot`.
 async fn connect(node: &TestNode) -> Client {
     let auth = Auth::jwt(node.token("bot").await);
     Client::connect(node.url(), auth).await.unwrap()
@@ -76,14 +77,14 @@ async fn events(client: &Client, sql: &str) -> Vec<Event> {
     Event::all_of(&answer.results[0]).unwrap()
 }
 
-/// The offsets that the group `g` gives this socket.
+/// Consumes as the group `g` and returns the offsets of the delivered messages.
 async fn take(client: &Client, clauses: &str) -> Vec<u64> {
     let sql = format!("CONSUME FROM ai.news GROUP 'g' FROM EARLIEST {clauses}");
     let events = events(client, &sql).await;
     events.iter().map(|event| event.offset).collect()
 }
 
-/// `row_count` of an ACK, NACK or KEEP of the group `g`.
+/// Runs an ACK, NACK or KEEP for the group `g` and returns its `row_count`.
 async fn report(client: &Client, verb: &str, rest: &str) -> u64 {
     let sql = format!("{verb} ai.news GROUP 'g' {rest}");
     client.query_over_socket(sql, &[]).await.unwrap().results[0].row_count

@@ -1,4 +1,4 @@
-//! The WebSocket as its clients meet it: frames, messages, old clients, hostile peers, and who sees what.
+//! WebSocket tests: framing, the protocol, old clients, misbehaving clients and isolation between users.
 
 mod chaos;
 pub mod client;
@@ -17,7 +17,7 @@ mod restarts;
 
 use crate::harness::{Answer, TestNode};
 
-/// A server with the namespace `app` and what the statements make.
+/// Starts a server, creates the namespace `app` and runs the statements.
 async fn prepared(statements: &[&str]) -> TestNode {
     prepared_with(&[], statements).await
 }
@@ -31,7 +31,7 @@ async fn prepared_with(settings: &[(&str, &str)], statements: &[&str]) -> TestNo
     node
 }
 
-/// Waits until a metric fulfils a condition.
+/// Waits until a metric satisfies a condition.
 async fn wait_for_metric(node: &TestNode, name: &str, condition: impl Fn(f64) -> bool) {
     loop {
         let answer = Answer::of(node.get("/metrics")).await;

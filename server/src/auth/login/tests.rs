@@ -16,7 +16,7 @@ fn no_providers() -> Providers {
     Providers::new(&OidcConfig::default()).unwrap()
 }
 
-/// A session of root.
+/// Opens an engine and logs in as root.
 async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
     let folder = tempfile::tempdir().unwrap();
     let store = Store::open(folder.path(), &StoreOptions::default()).unwrap();
@@ -36,7 +36,7 @@ async fn logged_in() -> (TempDir, Arc<Auth>, Session) {
     (folder, auth, session)
 }
 
-/// As a server that was started again with other settings.
+/// Simulates a restart with a shorter token lifetime.
 #[tokio::test]
 async fn a_logout_holds_for_tokens_that_outlive_those_of_today() {
     let (_folder, auth, session) = logged_in().await;
@@ -88,7 +88,7 @@ async fn a_reused_refresh_token_ends_the_session_also_if_its_client_goes_away() 
     assert!(is_revoked(&auth, &second.access.token));
 }
 
-/// As retention does when the time of the session is over.
+/// Purges the session's record, as the retention job does after it expires.
 async fn remove_record(auth: &Auth, session: &str) {
     let command = MetaCommand::PurgeRefreshFamilies {
         ids: vec![session.to_owned()],

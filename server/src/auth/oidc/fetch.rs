@@ -1,8 +1,8 @@
-//! Asks a provider for its keys: at the address of the configuration, or where its discovery document says.
+//! Fetches a provider's signing keys, from the configured JWKS URL or from the one in its discovery document.
 
 use std::time::Duration;
 
-// The HTTP client that the server has anyway, for buckets.
+// Reuses the HTTP client that the server already links for object storage.
 use reqwest_of_object_store::{self as reqwest, Client, StatusCode, Url, redirect};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -12,45 +12,47 @@ use super::jwks::Key;
 use super::rejection_log::quoted;
 use crate::config::{KeySource, ProviderSetting};
 
-/// Of a discovery document or a key set, which have a few KB.
+/// Maximum size of a discovery document or key set. Real ones are a few KB.
 const DOCUMENT_BYTES_MAX: usize = 256 << 10;
 
-/// A token without `kid` is tried with each.
+/// Maximum number of keys in a set. Bounds the work for a token without `kid`, which is tried against every key.
 const KEYS_MAX: usize = 64;
 
-/// Why there are no keys. For the log: clients are told less.
+/// The reason why a key fetch failed. It is only logged; clients get a generic message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FetchError {
     #[error("the request failed")]
     Request(#[from] reqwest::Error),
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
-    #[error("{url} answered {status}")]
+    #[error("{url} returned {status}")]
     Status { url: String, status: StatusCode },
-    #[error("{url} has more than {DOCUMENT_BYTES_MAX} bytes")]
+    #[error("{url} returned more than {DOCUMENT_BYTES_MAX} bytes")]
     TooLarge { url: String },
-    #[error("{url} is not the JSON document that belongs there")]
+    #[error("{url} did not return the expected JSON document")]
     Malformed { url: String },
-    #[error("the discovery document names another issuer: {0}")]
+    #[error("the discovery document names a different issuer: {0}")]
     OtherIssuer(String),
-    #[error("`jwks_uri` of the discovery document is not as well protected as the document")]
+    #[error("the discovery document's `jwks_uri` is less secure than the document's own URL")]
     UnsafeAddress,
     #[error("the key set has more than {KEYS_MAX} keys")]
     TooManyKeys,
 }
 
+/// The fields of an OpenID Connect discovery document that the server uses.
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
     jwks_uri: String,
 }
 
+/// A JSON Web Key Set whose keys are not parsed yet, so that unsupported keys can be skipped.
 #[derive(Deserialize)]
 struct KeySet {
     keys: Vec<Json>,
 }
 
-/// Where the keys of one provider come from.
+/// The HTTP client that fetches one provider's keys.
 pub(super) struct Source {
     client: Client,
     pub setting: ProviderSetting,
@@ -64,7 +66,7 @@ impl Source {
             .redirect(redirect::Policy::none())
             .pool_max_idle_per_host(0);
         if !is_encrypted(setting.keys.url()) {
-            // Unencrypted requests stay on this machine or on the trusted network.
+            // Bypass any proxy, so that unencrypted requests stay on this machine or on the trusted network.
             client = client.no_proxy();
         }
         Ok(Self {

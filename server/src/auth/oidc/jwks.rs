@@ -1,4 +1,4 @@
-//! The public keys in a JSON Web Key Set (RFC 7517).
+//! Parses the public keys of a JSON Web Key Set (RFC 7517) and verifies signatures with them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD_INDIFFERENT as BASE64;
@@ -8,20 +8,21 @@ use serde_json::Value as Json;
 
 use super::token::Signed;
 
-/// 2,048 bits.
+/// Minimum size of an RSA modulus: 2,048 bits.
 const RSA_BYTES_MIN: usize = 256;
 
-/// First byte of a point of which both coordinates follow (SEC 1).
+/// The first byte of an uncompressed elliptic curve point (SEC 1).
 const UNCOMPRESSED: u8 = 4;
 
-/// A key that verifies signatures.
+/// A public key for verifying signatures.
 pub(super) struct Key {
     id: Option<String>,
-    /// Those that fit its kind, or the one of them that it names.
+    /// The algorithms of the key's type, or only the one that its `alg` field names.
     algorithms: Vec<Algorithm>,
     public: DecodingKey,
 }
 
+/// A JSON Web Key as the provider publishes it.
 #[derive(Deserialize)]
 struct Jwk {
     kty: String,
@@ -38,7 +39,7 @@ struct Jwk {
 }
 
 impl Key {
-    /// None for keys of other kinds and purposes, which a set may have beside ours, and for weak ones.
+    /// Parses a key. Returns `None` for weak keys, unsupported key types and keys that are not meant for signatures.
     pub(super) fn read(jwk: &Json) -> Option<Self> {
         let jwk = Jwk::deserialize(jwk).ok()?;
         let verifies = |operations: &Vec<String>| operations.iter().any(|one| one == "verify");
@@ -57,7 +58,7 @@ impl Key {
         })
     }
 
-    /// Whether this key signed it. A token that names no key may be of any.
+    /// Returns whether this key signed the token. A token without `kid` may match any key.
     pub(super) fn verifies(&self, signed: &Signed<'_>) -> bool {
         let message = signed.message.as_bytes();
         (signed.key_id.is_none() || signed.key_id == self.id)
@@ -68,7 +69,7 @@ impl Key {
 }
 
 impl Jwk {
-    /// The key and the algorithms of its kind.
+    /// Returns the public key and the algorithms that its type supports.
     fn public(&self) -> Option<(DecodingKey, &'static [Algorithm])> {
         match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", _) => {
@@ -88,7 +89,7 @@ impl Jwk {
         }
     }
 
-    /// On a curve whose coordinates have so many bytes.
+    /// Returns the key for a point on a curve whose coordinates are `bytes` long.
     fn point(&self, bytes: usize) -> Option<DecodingKey> {
         let x = coordinate(self.x.as_deref(), bytes)?;
         let y = coordinate(self.y.as_deref(), bytes)?;

@@ -1,12 +1,12 @@
-//! The keys of one provider, kept fresh by one task.
+//! Caches one provider's signing keys, which a single background task refreshes.
 //!
 //! ```text
-//! Fetching ──> Resting ── refetch_ms ──> Ready ── keys_seconds, or a token that no key verifies ──> Fetching
+//! Fetching ──> Cooldown ── refetch_ms ──> Ready ── keys_seconds, or a token that no key verifies ──> Fetching
 //!                 └────── refetch_ms, after a failure ──> Fetching
 //! ```
 //!
-//! Requests never fetch, so no number of them asks the provider more often than once a rest. Those whose key is known
-//! never wait.
+//! Requests never fetch keys themselves, so the provider is contacted at most once per cooldown, however many requests
+//! arrive. A request whose key is cached never waits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,14 @@ use super::token::Signed;
 use crate::config::{OidcConfig, ProviderSetting};
 use crate::http::Failure;
 
-/// How long keys hold while they cannot be fetched anew. After that the provider may have withdrawn them unheard.
+/// How long cached keys stay valid while fetches fail. After that, the provider may have revoked them unnoticed.
 const OUTAGE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Counts the fetches that have ended.
+/// The number of completed fetches, successful or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Edition(u64);
 
+/// The phase of the refresh task; see the module's diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Fetching,
@@ -35,12 +36,13 @@ enum Phase {
     Ready,
 }
 
+/// The cached keys and the progress of the refresh task.
 #[derive(Clone)]
 struct State {
     phase: Phase,
     edition: Edition,
     keys: Arc<[Key]>,
-    /// The first of the failures with which the fetches end.
+    /// The start of the current run of failed fetches, if the last fetch failed.
     failing_since: Option<Instant>,
 }
 
@@ -50,6 +52,7 @@ impl State {
     }
 }
 
+/// The cached signing keys of one provider.
 pub(super) struct Keys {
     source: Source,
     state: watch::Sender<State>,
@@ -79,8 +82,8 @@ impl Keys {
         self.state.borrow().edition
     }
 
-    /// Succeeds if a key of the provider signed it. If none at hand did, waits for one fetch, unless it is too early for
-    /// that.
+    /// Succeeds if one of the provider's keys signed the token. If no cached key did, waits for one fetch, except
+    /// during the cooldown.
     pub(super) async fn verify(&self, signed: &Signed<'_>) -> Result<Edition, Failure> {
         let known = self.state.borrow().clone();
         if known.verifies(signed) {
@@ -93,7 +96,7 @@ impl Keys {
         Err(match newest.failing_since {
             Some(_) => Failure::new(
                 ErrorCode::StorageUnavailable,
-                "the keys of the token's issuer cannot be fetched at present",
+                "the keys of the token's issuer currently cannot be fetched",
             )
             .with_word("provider_unavailable")
             .with_retry_after(self.rest.as_secs().max(1)),
@@ -104,7 +107,7 @@ impl Keys {
         })
     }
 
-    /// The state after a fetch that is newer than `known`, or as it is during a rest.
+    /// Triggers a fetch and returns the first state newer than `known`. During the cooldown, returns the current state.
     async fn after(&self, known: Edition) -> State {
         self.state.send_if_modified(|state| {
             let begins = state.phase == Phase::Ready && state.edition == known;
@@ -116,10 +119,10 @@ impl Keys {
         let mut states = self.state.subscribe();
         let newest =
             states.wait_for(|state| state.edition != known || state.phase == Phase::Resting);
-        newest.await.expect("the sender is here").clone()
+        newest.await.expect("`self` owns the sender").clone()
     }
 
-    /// Never ends.
+    /// Runs the refresh loop. Never returns.
     pub(super) async fn keep(&self) {
         let mut states = self.state.subscribe();
         loop {
@@ -130,7 +133,7 @@ impl Keys {
             if !has_failed {
                 self.state.send_modify(|state| state.phase = Phase::Ready);
                 let asked = states.wait_for(|state| state.phase == Phase::Fetching);
-                // Asked or not, it is time.
+                // Fetch again when a request triggers it or when the refresh interval has passed.
                 drop(timeout(self.life.saturating_sub(self.rest), asked).await);
             }
             self.state
@@ -138,7 +141,7 @@ impl Keys {
         }
     }
 
-    /// Logs what changes, not every try.
+    /// Stores the result of a fetch. Logs the start and end of an outage rather than every failed attempt.
     fn take(&self, fetched: Result<Vec<Key>, FetchError>, state: &mut State) {
         let issuer = self.source.setting.issuer.as_str();
         state.phase = Phase::Resting;
@@ -146,9 +149,9 @@ impl Keys {
         match (fetched, state.failing_since) {
             (Ok(keys), failing_since) => {
                 if keys.is_empty() {
-                    tracing::warn!(issuer, "an OIDC provider has no key that can be used");
+                    tracing::warn!(issuer, "an OIDC provider has no usable key");
                 } else if failing_since.is_some() {
-                    tracing::info!(issuer, "the keys of an OIDC provider were fetched again");
+                    tracing::info!(issuer, "fetching the keys of an OIDC provider works again");
                 }
                 state.keys = keys.into();
                 state.failing_since = None;
@@ -158,7 +161,7 @@ impl Keys {
                 tracing::warn!(
                     issuer,
                     error,
-                    "the keys of an OIDC provider cannot be fetched"
+                    "failed to fetch the keys of an OIDC provider"
                 );
                 state.failing_since = Some(Instant::now());
             }

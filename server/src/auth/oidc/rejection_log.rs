@@ -13,6 +13,7 @@ const LINES_PER_MINUTE: NonZeroU32 = NonZeroU32::new(10).expect("ten is not zero
 /// Enough for any issuer that can be configured.
 const QUOTED_CHARS_MAX: usize = 256;
 
+/// A rate-limited log of rejected tokens.
 pub(super) struct RejectionLog(DefaultDirectRateLimiter);
 
 impl RejectionLog {
@@ -29,7 +30,7 @@ impl RejectionLog {
     }
 }
 
-/// Untrusted text, truncated and with control characters escaped.
+/// Quotes untrusted text for a message, truncating it and escaping control characters.
 pub(super) fn quoted(text: &str) -> String {
     let shown: String = text.chars().take(QUOTED_CHARS_MAX).collect();
     format!("`{}`", shown.escape_debug())

@@ -1,5 +1,5 @@
-//! A provider's token, taken apart. Of its header only `alg`, `kid`, `typ` and `crit` are read: addresses and keys there mean
-//! nothing.
+//! Parses an OIDC token and validates its claims. Only the `alg`, `kid`, `typ` and `crit` headers are read. URLs and
+//! keys embedded in the header are ignored.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,7 +15,7 @@ use super::rejection_log::quoted;
 use crate::config::{AudienceClaim, ProviderSetting};
 use crate::http::Failure;
 
-/// What a provider may sign with. None has a shared secret, so that no public key is ever taken for one.
+/// The accepted signature algorithms. All are asymmetric, so a public key can never be mistaken for a shared secret.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
     Algorithm::RS384,
@@ -28,30 +28,32 @@ const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::EdDSA,
 ];
 
-/// How far the clock of a provider may be ahead. None is granted at the end of a token: clients renew before.
+/// The allowed clock skew for `nbf` and `iat`. There is no leeway for `exp`, because clients renew tokens before they
+/// expire.
 const CLOCK_AHEAD_SECONDS_MAX: f64 = 60.0;
 
-/// The year 9999: later times have no RFC 3339 form.
+/// The end of the year 9999. Later times cannot be written in RFC 3339.
 const MILLISECONDS_MAX: u64 = crate::auth::jwt::SECONDS_MAX * 1_000;
 
-/// The member of `events` that marks a logout token, by OpenID Connect Back-Channel Logout.
+/// The member of `events` that marks a logout token, as defined by OpenID Connect Back-Channel Logout.
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
 
 /// `typ` of logout tokens and of other security event tokens (RFC 8417). They have the issuer, audience and signature
 /// of an ID token, but report an event and authenticate nobody.
 const EVENT_TYPES: [&str; 2] = ["logout+jwt", "secevent+jwt"];
 
+/// The JOSE header of a token.
 #[derive(Deserialize)]
 struct Header {
     alg: Algorithm,
     kid: Option<String>,
     #[serde(default)]
     typ: Json,
-    /// Extensions that a reader must understand, of which none is.
+    /// Extensions that the verifier must understand. None is supported, so a token with this header is rejected.
     crit: Option<IgnoredAny>,
 }
 
-/// What a key has to verify.
+/// The parts of a token that signature verification needs.
 pub(super) struct Signed<'a> {
     pub algorithm: Algorithm,
     pub key_id: Option<String>,
@@ -59,7 +61,7 @@ pub(super) struct Signed<'a> {
     pub signature: &'a str,
 }
 
-/// What a token says. Times are seconds since 1970, perhaps with a fraction.
+/// The claims of an OIDC token. Times are seconds since 1970 and may have a fraction.
 #[derive(Deserialize)]
 pub(super) struct Claims {
     #[serde(rename = "iss")]
@@ -80,7 +82,7 @@ pub(super) struct Claims {
     iat: Option<f64>,
 }
 
-/// Whether the token says that it is signed as providers do.
+/// Returns whether the token's header names an asymmetric algorithm, as OIDC tokens do.
 pub(super) fn is_asymmetric(token: &str) -> bool {
     header(token).is_some()
 }
@@ -95,7 +97,8 @@ fn part<T: DeserializeOwned>(encoded: &str) -> Option<T> {
 }
 
 impl Header {
-    /// Media types are case-insensitive, and their `application/` prefix is optional.
+    /// Returns whether `typ` marks a security event token. Media types are case-insensitive, and the `application/`
+    /// prefix is optional.
     fn is_event(&self) -> bool {
         let typ = self.typ.as_str().unwrap_or_default().to_ascii_lowercase();
         EVENT_TYPES.contains(&typ.trim_start_matches("application/"))
@@ -103,7 +106,7 @@ impl Header {
 }
 
 impl<'a> Signed<'a> {
-    /// Verifies nothing.
+    /// Parses a token without verifying it.
     pub(super) fn read(token: &'a str) -> Result<(Self, Claims), Failure> {
         let malformed = || refused("the token is malformed");
         let header = header(token)
@@ -130,7 +133,7 @@ impl<'a> Signed<'a> {
 }
 
 impl Claims {
-    /// The error says what the token has instead of a configured audience.
+    /// Checks that the token names a configured audience. The error quotes the audience that it names instead.
     pub(super) fn check_audience(&self, setting: &ProviderSetting) -> Result<(), String> {
         let claim = match setting.audience_claim {
             AudienceClaim::Aud => &self.aud,
@@ -175,8 +178,10 @@ impl Claims {
         time(self.exp)
     }
 
-    /// Tokens count whole seconds, so one of the same second may be newer: it is what a client fetches when the change
-    /// has closed its socket. One that does not say when it was issued may be of any age.
+    /// Returns whether the token was issued before `change`. A token without `iat` counts as older.
+    ///
+    /// `iat` has whole seconds, so a token from the same second counts as newer. A client fetches such a token right
+    /// after the change has closed its socket.
     pub(super) fn is_older_than(&self, change: Timestamp) -> bool {
         self.iat.is_none_or(|iat| time(iat + 1.0) <= change)
     }

@@ -7,7 +7,7 @@ use utoipa::PartialSchema;
 
 use super::*;
 
-/// The schema names exactly the fields that the type writes when all of them are set.
+/// Asserts that the schema lists exactly the fields that `sample` serializes. All fields of `sample` must be set.
 fn check<S: PartialSchema>(sample: &impl Serialize) {
     let schema = serde_json::to_value(S::schema()).unwrap();
     let described: BTreeSet<String> = schema["properties"]

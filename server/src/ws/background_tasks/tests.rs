@@ -50,7 +50,7 @@ async fn no_message_is_taken_during_a_login() {
 #[tokio::test]
 async fn a_job_that_panics_is_told() {
     let mut jobs = Jobs::default();
-    jobs.query(async { panic!("as this test wants") });
+    jobs.query(async { panic!("deliberate panic") });
     assert!(matches!(next(&mut jobs).await, Done::Panicked));
 }
 
@@ -66,7 +66,7 @@ async fn jobs_end_with_their_socket() {
     assert!(gone.await.is_err());
 }
 
-/// Subscriptions with one id, each in the place of the one before.
+/// Subscribes repeatedly with the same id, so that each subscription replaces the previous one.
 #[tokio::test]
 async fn what_nobody_wants_any_more_does_not_wait() {
     let store = Store::open_in_memory().unwrap();

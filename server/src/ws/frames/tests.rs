@@ -4,7 +4,7 @@ use super::*;
 
 const MAX: usize = 1 << 20;
 
-/// A frame as a client sends it.
+/// Builds a masked frame, as a client sends it.
 fn frame(opcode: u8, is_final: bool, mask: [u8; 4], payload: &[u8]) -> Vec<u8> {
     let mut bytes = vec![u8::from(is_final) << 7 | opcode];
     match payload.len() {
@@ -28,7 +28,7 @@ fn whole(opcode: u8, payload: &[u8]) -> Vec<u8> {
     frame(opcode, true, [1, 2, 3, 4], payload)
 }
 
-/// Everything that is read of `bytes` when `chop` of them come at a time.
+/// Feeds `bytes` to a reader in chunks of `chop` bytes, and returns everything that it parses.
 fn read(bytes: &[u8], chop: usize, max: usize) -> (Vec<Incoming>, Option<Violation>) {
     let mut reader = Reader::default();
     let mut all = Vec::new();
@@ -163,7 +163,7 @@ fn a_long_reason_is_cut_between_characters() {
     assert!(std::str::from_utf8(&payload[2..]).is_ok());
 }
 
-/// A message and how it is cut, or a control frame that may stand anywhere.
+/// An item of a generated input: a data message or a ping.
 #[derive(Clone, Debug)]
 enum Piece {
     Message { is_text: bool, payload: String },

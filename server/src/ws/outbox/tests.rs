@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What the next call would send.
+/// Returns the bytes that the next write would send.
 fn next(outbox: &Outbox) -> Vec<u8> {
     let mut slices = [IoSlice::new(&[]); SLICES_MAX];
     let count = outbox.slices(&mut slices);
@@ -48,7 +48,7 @@ proptest! {
     }
 }
 
-/// Whoever always asks for more before everything has arrived would else count for all that it ever got.
+/// Otherwise a client that always pipelines its next request would be charged for every response it has ever received.
 #[tokio::test]
 async fn an_answer_counts_until_it_has_left_whatever_is_behind_it() {
     let engine = Engine::open(Store::open_in_memory().unwrap(), EngineOptions::default()).unwrap();

@@ -28,7 +28,7 @@ fn decode(frame: &Frame, serialization: Serialization) -> message::QueryResult {
     serde_json::from_str(reply.text.as_str()).unwrap()
 }
 
-/// What a client reads of the rows.
+/// Encodes `rows` and returns them as a client decodes them.
 fn read(rows: &str, serialization: Serialization) -> Json {
     let frame = encode("7".to_owned(), answer_of(rows), serialization).frame;
     let result = decode(&frame, serialization);
@@ -52,7 +52,7 @@ fn both_serializations_say_the_same() {
     }
 }
 
-/// The shortest text that reads back as the number is not always read back by the fast way.
+/// A fast float parser does not always round-trip the shortest decimal representation.
 #[test]
 fn numbers_keep_their_last_bit() {
     let mut bits = 0x3ff0_0000_0000_0001_u64;

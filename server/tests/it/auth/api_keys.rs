@@ -1,4 +1,4 @@
-//! API keys: where they work, when they end, and where they never stand.
+//! API keys: where they are accepted, how they are revoked, and that they are never stored or logged.
 
 use std::path::Path;
 
@@ -85,7 +85,7 @@ async fn a_changed_account_ends_its_keys() {
     node.stop().await;
 }
 
-/// Also the sockets of clients that know nothing of renewals.
+/// This includes the sockets of clients that do not support token renewal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_expires_with_all_that_rests_on_it() {
     let node = TestNode::start().await;

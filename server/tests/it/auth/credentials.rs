@@ -1,4 +1,4 @@
-//! What a request may carry to prove who sends it, and everything that proves nothing.
+//! Valid and invalid credentials in requests.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -14,7 +14,7 @@ fn with(claims: &Value, name: &str, value: impl Into<Value>) -> Value {
     claims
 }
 
-/// `Authorization` headers that are refused, and the code.
+/// Returns invalid `Authorization` headers, each with a description and the expected error code.
 fn refused_headers(
     access: &str,
     refresh: &str,
@@ -167,7 +167,7 @@ async fn credentials_are_looked_at_before_the_body() {
     node.stop().await;
 }
 
-/// The role in a token is for clients to look at: the account counts.
+/// The role in a token is informational. Permissions come from the account.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rights_follow_the_account_and_not_the_token() {
     let node = TestNode::start_with(&[("KALAMDB_JWT_SECRET", JWT_SECRET)]).await;

@@ -1,4 +1,4 @@
-//! Repeated wrong passwords lock an address out of a name for a while, whether that exists or not.
+//! Repeated wrong passwords temporarily lock a user name for one IP address, whether or not the account exists.
 
 use serde_json::json;
 
@@ -85,7 +85,7 @@ async fn a_name_that_does_not_exist_is_locked_too() {
     node.stop().await;
 }
 
-/// A login through a proxy that was asked from the last of these addresses.
+/// Logs in as alice through a proxy. The client is the last address in `forwarded_for`.
 async fn log_in_through(node: &TestNode, forwarded_for: &str, password: &str) -> Answer {
     let request = node
         .post("/v1/api/auth/login")

@@ -1,4 +1,4 @@
-//! Login: what it answers, to whom, and its cookies.
+//! The login route: its response, the allowed roles and origins, and its cookies.
 
 use chrono::{DateTime, Utc};
 use serde_json::{Value, json};
@@ -152,7 +152,7 @@ async fn a_refused_login_does_not_say_why() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_that_may_not_be_here_logs_nobody_in_and_locks_nobody_out() {
     let node = TestNode::start().await;
-    // As a form of the page sends it, without asking.
+    // Send it as an HTML form does, without a CORS preflight.
     let send = async |site: &str, origin: &str, password: &str| {
         let body = json!({"user": "root", "password": password}).to_string();
         let request = node
@@ -184,7 +184,7 @@ async fn a_page_that_may_not_be_here_logs_nobody_in_and_locks_nobody_out() {
     node.stop().await;
 }
 
-/// Name, value and attributes of the cookies that an answer sets.
+/// Returns the name, value and attributes of each cookie that a response sets.
 fn cookies(answer: &Answer) -> Vec<(String, String, Vec<String>)> {
     let headers = answer
         .headers

@@ -1,5 +1,5 @@
-//! An OIDC provider on this machine: a discovery document, a key set that a test changes, and tokens. The private keys
-//! in `mock_oidc_provider/` are those of these tests alone.
+//! A mock OIDC provider on loopback, with a discovery document, a replaceable key set and signed tokens. The private
+//! keys in `mock_oidc_provider/` are used only by these tests.
 
 use std::sync::{Arc, Mutex};
 
@@ -46,7 +46,7 @@ impl Key {
         Self::new("weak".to_owned(), Algorithm::RS256, private)
     }
 
-    /// One of many Ed25519 keys.
+    /// Returns a deterministic Ed25519 key, different for each number.
     pub fn numbered(number: u8) -> Self {
         const PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
         let private = EncodingKey::from_ed_der(&[PKCS8, &[number; 32]].concat());
@@ -70,7 +70,7 @@ impl Key {
     }
 }
 
-/// What a path answers.
+/// The mock's response for one path.
 #[derive(Clone)]
 pub enum Reply {
     Body(String),
@@ -79,13 +79,14 @@ pub enum Reply {
     Silence,
 }
 
+/// The configured responses, and the paths requested so far.
 #[derive(Default)]
 struct Site {
     replies: Vec<(&'static str, Reply)>,
     asked: Vec<String>,
 }
 
-/// Ends when it is dropped.
+/// A running mock provider. It stops when it is dropped.
 pub struct Issuer {
     pub url: String,
     site: Arc<Mutex<Site>>,
@@ -99,7 +100,7 @@ impl Drop for Issuer {
 }
 
 impl Issuer {
-    /// With the key numbered 0.
+    /// Starts a provider that publishes key number 0.
     pub async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -129,13 +130,13 @@ impl Issuer {
         self.reply(KEYS, Reply::Body(json!({"keys": keys}).to_string()));
     }
 
-    /// How often the path was asked for.
+    /// Returns how often the path was requested.
     pub fn asked(&self, path: &str) -> usize {
         let site = self.site.lock().unwrap();
         site.asked.iter().filter(|asked| *asked == path).count()
     }
 
-    /// Its entry in `oidc.providers`.
+    /// Returns this provider's entry for `oidc.providers`.
     pub fn setting(&self) -> Value {
         json!({"issuer": self.url, "audience": AUDIENCE})
     }
@@ -144,7 +145,7 @@ impl Issuer {
         json!({"issuer": self.url, "subject": subject})
     }
 
-    /// Of a token that was issued just now, for an hour.
+    /// Returns the claims of a token that is issued now and valid for an hour.
     pub fn claims(&self, subject: &str) -> Value {
         let now = get_current_timestamp();
         json!({"iss": self.url, "sub": subject, "aud": AUDIENCE, "iat": now, "exp": now + 3_600})
@@ -154,7 +155,7 @@ impl Issuer {
         Key::numbered(0).sign(&self.claims(subject))
     }
 
-    /// A server that trusts it, with the account `ann` for the subject `42`.
+    /// Starts a server that trusts this provider, with the account `ann` linked to the subject `42`.
     pub async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
         let node = trusting(&json!([self.setting()]), settings).await;
         let sql = format!("CREATE USER 'ann' WITH OAUTH '{}'", self.identity("42"));

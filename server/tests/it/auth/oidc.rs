@@ -1,4 +1,4 @@
-//! Tokens of OIDC providers: which are taken, and whose account they are.
+//! OIDC tokens: which ones are accepted, and which account they map to.
 
 mod exchange;
 mod keys;
@@ -19,7 +19,7 @@ use crate::ws::client::{Client, all_features};
 
 const UNSIGNED: &str = "INVALID_SIGNATURE";
 
-/// With other fields; `null` takes one out.
+/// Merges `fields` into `object`. A `null` removes the field.
 fn with(mut object: Value, fields: &Value) -> Value {
     let all = object.as_object_mut().unwrap();
     all.extend(fields.as_object().unwrap().clone());
@@ -112,7 +112,7 @@ async fn every_claim_is_checked() {
         (json!({"iat": now + 3_000}), INVALID),
     ] {
         let token = Key::numbered(0).sign(&with(issuer.claims("42"), &fields));
-        // The second time it is known already.
+        // The second attempt hits the cache.
         for _ in 0..2 {
             assert_eq!(who(&node, &token).await, wanted, "{fields}");
         }

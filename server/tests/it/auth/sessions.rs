@@ -1,4 +1,4 @@
-//! Sessions: refresh tokens are good for one use, and what ends a session ends all of its tokens.
+//! Sessions: refresh tokens are single-use, and revoking a session revokes all of its tokens.
 
 use jsonwebtoken::Algorithm;
 use serde_json::Value;
@@ -64,7 +64,7 @@ async fn a_refresh_token_that_is_used_twice_ends_its_session() {
     node.stop().await;
 }
 
-/// Before and after a restart.
+/// Asserts that the tokens are rejected both before and after a restart.
 async fn assert_all_void<const N: usize>(node: TestNode, tokens: [String; N]) -> TestNode {
     for token in &tokens {
         assert_void(&node, token).await;
@@ -169,7 +169,7 @@ async fn a_changed_account_voids_its_tokens() {
     node.stop().await;
 }
 
-/// Microseconds since 1970, or null.
+/// Returns alice's `last_seen` in microseconds since 1970, or null.
 async fn last_seen_of_alice(node: &TestNode) -> Value {
     let sql = "SELECT last_seen FROM system.users WHERE user_id = 'alice'";
     let answer = node.sql_ok("root", sql).await;

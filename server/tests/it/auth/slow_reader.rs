@@ -1,11 +1,11 @@
-//! A client does not outlast its account by not reading.
+//! A client cannot keep its socket open after revocation by not reading.
 
 use serde_json::{Value, json};
 
 use super::{rows, socket, until};
 use crate::harness::TestNode;
 
-/// Of 500 KB each: more than the system keeps for a socket.
+/// The number of 500 KB rows, enough to overflow the OS socket buffers.
 const LARGE_ROWS: usize = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! `POST /v1/api/auth/token`: who gets whose token, and what ends it.
+//! `POST /v1/api/auth/token`: who may request a token for whom, and what revokes it.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ pub async fn token_for(node: &TestNode, asking: &str, user: &str) -> Answer {
     Answer::of(request.json(&json!({"user": user}))).await
 }
 
-/// With the service `bot`, and `ann`, who has no password.
+/// Starts a server with the service `bot` and the passwordless user `ann`.
 async fn node() -> TestNode {
     let node = TestNode::start().await;
     node.create_user("bot", "service").await;

@@ -1,7 +1,7 @@
-//! Segments in a bucket, reached through a proxy that makes it fail.
+//! Segments in a bucket, accessed through a proxy that injects faults.
 //!
-//! The bucket is that of an S3 server in this process. `KALAM_TEST_BUCKET=s3:PORT` or `azure:PORT` names another server on
-//! loopback that has [`BUCKET`], and takes [`ACCOUNT`] with [`KEY`].
+//! By default, the bucket is on an in-process S3 server. `KALAM_TEST_BUCKET=s3:PORT` or `azure:PORT` selects another
+//! server on loopback, which must have [`BUCKET`] and accept [`ACCOUNT`] with [`KEY`].
 
 use std::net::SocketAddr;
 
@@ -21,7 +21,7 @@ const BUCKET: &str = "segments";
 const ACCOUNT: &str = "kalam";
 const KEY: &str = "a2V5LW9mLXRlc3Rz";
 
-/// Without a cache every read asks the bucket.
+/// Disables the cache, so that every read goes to the bucket.
 const SETTINGS: [(&str, &str); 2] = [
     ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0"),
     ("KALAMDB_STORAGE_BUCKET_TIMEOUT_MS", "5000"),
@@ -29,9 +29,10 @@ const SETTINGS: [(&str, &str); 2] = [
 
 const UNFINISHED: &str = "SELECT job_id FROM system.jobs WHERE status <> 'completed'";
 
+/// A test bucket behind a fault-injecting proxy.
 struct Bucket {
     proxy: Proxy,
-    /// CREATE STORAGE.
+    /// The CREATE STORAGE statement for this bucket.
     create: String,
     credentials: String,
     _folder: TempDir,
@@ -71,7 +72,7 @@ impl Bucket {
         }
     }
 
-    /// A server with ten rows in the bucket.
+    /// Starts a server with ten rows in the bucket.
     async fn node(&self) -> TestNode {
         let node = TestNode::start_with(&SETTINGS).await;
         run(

@@ -1,4 +1,4 @@
-//! A proxy on loopback that makes a bucket fail as buckets do.
+//! A loopback TCP proxy that injects typical object storage faults.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,12 +9,13 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
+/// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
     None,
-    /// So many requests are answered with 500.
+    /// The next requests, this many of them, get a 500 response.
     Errors(u32),
-    /// Requests arrive, and their answers do not.
+    /// Requests reach the bucket, but the responses are dropped.
     Silence,
     Slow,
 }

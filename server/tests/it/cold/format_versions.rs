@@ -1,4 +1,5 @@
-//! Whole data folders of each format version: `tests/fixtures/format-N.tar.gz`, filled by `content.sql` beside them.
+//! Opens a complete data directory of each format version. The fixtures are `tests/fixtures/format-N.tar.gz`, populated
+//! by the `content*.sql` files next to them.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +29,7 @@ fn unpack(version: u32, data: &Path) {
     );
 }
 
-/// The version that a folder states, and whether it has records that version 1 does not know.
+/// Returns a data directory's format version, and whether it has records that version 1 does not know.
 fn format_of(data: &Path) -> (u32, bool) {
     let snapshot = Store::open(&data.join("db"), &StoreOptions::default())
         .unwrap()
@@ -93,7 +94,7 @@ async fn i11_credentials_and_manifests_of_format_2_are_readable() {
         .await
         .restart_after(|data| unpack(2, data))
         .await;
-    // It opens the credentials, and makes no request.
+    // This decrypts the credentials without sending a request.
     run(&node, &["ALTER STORAGE archive SET NAME 'Archive'"]).await;
     let recover = |data: &Path| {
         fs::remove_dir_all(data.join("db")).unwrap();

@@ -14,7 +14,7 @@ const CREATE: &str = "CREATE INDEX by_n ON t (n)";
 const JOBS: &str =
     "SELECT status FROM system.jobs WHERE parameters ->> 'index' = 'by_n' ORDER BY created_at";
 
-/// A server with the table `t` on the storage `far`, which the statement creates. The rows are in two segments.
+/// Starts a server whose table `t` has two segments on the storage `far`, which `create_storage` creates.
 async fn start(create_storage: &str) -> TestNode {
     let node = TestNode::start_with(&SETTINGS).await;
     let table = format!("{TABLE} WITH (STORAGE_ID='far')");

@@ -1,4 +1,4 @@
-//! A copy of the data directory only reads the storages of the original, whichever of the two starts first.
+//! A copy of a data directory gets read-only access to the original's storages, regardless of which one starts first.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use crate::harness::TestNode;
 
 const SETTINGS: [(&str, &str); 1] = [("KALAMDB_STORAGE_KEEP_REPLACED_HOURS", "0")];
 
-/// A server whose table `t` has ten hot rows and the storage `disk`.
+/// Starts a server whose table `t` has ten hot rows and uses the storage `disk`.
 async fn node_with_storage(disk: &Path) -> TestNode {
     let node = TestNode::start_with(&SETTINGS).await;
     let create = format!(
@@ -32,7 +32,7 @@ async fn switch_to_copy(node: TestNode, original: &Path) -> TestNode {
     .await
 }
 
-/// Starts a server on a data directory that it finds at a new path, as a re-created container may.
+/// Starts a server on a data directory that has moved to a new path, as can happen in a re-created container.
 async fn start_moved(directory: &Path) -> TestNode {
     let node = TestNode::start_with(&SETTINGS).await;
     node.restart_after(|data| {

@@ -1,4 +1,4 @@
-//! A bucket in memory that speaks the XML APIs of S3 and GCS, with the quirks of real providers.
+//! An in-memory bucket that implements the XML APIs of S3 and GCS, with the quirks of real providers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 
 type Parameters = BTreeMap<String, String>;
 
-/// Returns the status with which a request fails, given its operation and key.
+/// A hook that returns the HTTP status with which a request should fail, given its operation and key.
 type Fault = Box<dyn FnMut(Operation, &str) -> Option<u16> + Send>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,17 +30,18 @@ pub enum Operation {
     Delete,
 }
 
-/// How `If-Match` is treated.
+/// The way in which the bucket treats `If-Match`.
 #[derive(Clone, Copy, Default)]
 pub enum Conditions {
     #[default]
     Quoted,
-    /// As on DigitalOcean Spaces.
+    /// Only unquoted ETags match, as on DigitalOcean Spaces.
     Unquoted,
     Ignored,
     AlwaysFail,
 }
 
+/// The contents and configured behaviour of the mock.
 #[derive(Default)]
 pub struct Bucket {
     pub conditions: Conditions,
@@ -81,14 +82,15 @@ impl MockBucket {
         self.state().fault = None;
     }
 
-    /// The keys of the segments that begin with the prefix.
+    /// Returns the keys of the segments that begin with the prefix.
     pub fn segments(&self, prefix: &str) -> Vec<String> {
         let mut keys = Vec::from_iter(self.state().objects.keys().cloned());
         keys.retain(|key| key.starts_with(prefix) && key.ends_with(".parquet"));
         keys
     }
 
-    /// CREATE STORAGE for the type `s3` or `gcs`. The client of GCS signs its own token, so it contacts no other server.
+    /// Returns a CREATE STORAGE statement of type `s3` or `gcs`. The GCS client signs its own token, so it contacts no
+    /// other server.
     pub fn create_storage(&self, kind: &str) -> String {
         let credentials = if kind == "gcs" {
             let key =
@@ -106,7 +108,7 @@ impl MockBucket {
     }
 }
 
-/// A listing, or S3's DeleteObjects with one key.
+/// Serves a listing, or S3's DeleteObjects with one key.
 async fn serve_bucket(
     State(bucket): State<Arc<Mutex<Bucket>>>,
     Query(parameters): Query<Parameters>,
@@ -192,7 +194,7 @@ impl Bucket {
             return Err(StatusCode::PRECONDITION_FAILED);
         }
         self.last_generation += 1;
-        // As Azure does.
+        // Strip trailing dots from each path component, as Azure does.
         let trimmed = Vec::from_iter(key.split('/').map(|name| name.trim_end_matches('.')));
         self.objects
             .insert(trimmed.join("/"), (content, self.last_generation));

@@ -6,7 +6,8 @@ use super::mock_bucket::{Conditions, MockBucket, Operation};
 use super::{FLUSH, TABLE, TOTALS, insert, refusal, run, until};
 use crate::harness::TestNode;
 
-/// Without a cache every read asks the bucket. With this timeout, a paused bucket stays paused for the rest of the test.
+/// Disables the cache, so that every read goes to the bucket. The long timeout keeps a paused bucket paused for the
+/// rest of the test.
 const SETTINGS: [(&str, &str); 2] = [
     ("KALAMDB_STORAGE_SEGMENT_CACHE_BYTES", "0"),
     ("KALAMDB_STORAGE_BUCKET_TIMEOUT_MS", "3600000"),
@@ -15,7 +16,7 @@ const SETTINGS: [(&str, &str); 2] = [
 const CHECK: &str = "STORAGE CHECK far";
 const UNFINISHED: &str = "SELECT job_id FROM system.jobs WHERE status <> 'completed'";
 
-/// A server with ten rows in a bucket of the type `s3` or `gcs`.
+/// Starts a server with ten rows in a bucket of type `s3` or `gcs`.
 async fn start(kind: &str) -> (MockBucket, TestNode) {
     let (bucket, node) = (
         MockBucket::start().await,
@@ -30,7 +31,7 @@ async fn start(kind: &str) -> (MockBucket, TestNode) {
     (bucket, node)
 }
 
-/// The status and message of each row of STORAGE CHECK.
+/// Returns the status and message of each row of STORAGE CHECK.
 async fn check(node: &TestNode) -> Vec<String> {
     let rows = run(node, &[CHECK]).await;
     let line = |row: &Value| format!("{}: {}", row[1].as_str().unwrap(), row[3].as_str().unwrap());

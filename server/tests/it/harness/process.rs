@@ -1,4 +1,4 @@
-//! The real program as a child process.
+//! Runs the real binary as a child process.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use tempfile::TempDir;
 
 use super::{ROOT_PASSWORD, client, login};
 
-/// Until then a server has given back what it does not need.
+/// How long a server may take to return unused memory to the OS.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
-/// `kalamdb-server` on a free port; killed when dropped.
+/// A `kalamdb-server` process on a free port. It is killed when it is dropped.
 pub struct ServerProcess {
     child: Child,
     folder: Arc<TempDir>,
@@ -23,7 +23,7 @@ pub struct ServerProcess {
     session: Session,
 }
 
-/// Statements as root over connections of its own.
+/// A client that runs statements as root over its own connections.
 #[derive(Clone)]
 pub struct Session {
     client: reqwest::Client,
@@ -32,7 +32,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// `None` if the server did not answer.
+    /// Runs a statement. Returns `None` if the server did not respond.
     pub async fn try_sql(&self, sql: &str, params: Value) -> Option<Value> {
         let request = self
             .client
@@ -51,7 +51,7 @@ impl Drop for ServerProcess {
 }
 
 impl ServerProcess {
-    /// Starts with settings by the names that they have in the environment.
+    /// Starts a server with settings given by their environment variable names.
     pub async fn start(settings: &[(&str, &str)]) -> Self {
         let settings = settings
             .iter()
@@ -85,23 +85,23 @@ impl ServerProcess {
         }
     }
 
-    /// Kills the process at once, as `kill -9` does.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         self.child.kill().unwrap();
     }
 
-    /// Ends the process, by force if it still runs, and starts another one in the same folder.
+    /// Kills the process if it is still running, and starts a new one on the same data directory.
     pub async fn start_again(self) -> Self {
         self.start_again_with(&[]).await
     }
 
-    /// The same with arguments of the command line.
+    /// Restarts as `start_again` does, with extra command-line arguments.
     pub async fn start_again_with(mut self, arguments: &[&str]) -> Self {
         self.end();
         Self::start_in(Arc::clone(&self.folder), self.settings.clone(), arguments).await
     }
 
-    /// Ends the process by force, and starts one that must end by itself: what it says.
+    /// Kills the process, starts a new one that must fail to start, and returns its standard error.
     pub fn refused_start(&mut self) -> String {
         self.end();
         let output = command(&self.folder, &self.settings).output().unwrap();
@@ -114,24 +114,25 @@ impl ServerProcess {
         self.child.wait().unwrap();
     }
 
-    /// The folder of the server's data.
+    /// Returns the server's data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
-    /// Ends the process in order and starts another one in the same folder.
+    /// Shuts the process down gracefully, and starts a new one on the same data directory.
     pub async fn stop_and_start_again(self) -> Self {
         let (folder, settings) = (Arc::clone(&self.folder), self.settings.clone());
         self.stop().await;
         Self::start_in(folder, settings, &[]).await
     }
 
-    /// Ends the process in order: it must exit with success.
+    /// Shuts the process down gracefully, and asserts that it exits successfully.
     pub async fn stop(mut self) {
         let pid = i32::try_from(self.pid()).unwrap();
-        // SAFETY: a signal to a child that was not waited for, so that its id is still its own.
+        // SAFETY: the child has not been reaped, so its pid cannot have been reused.
         unsafe { libc::kill(pid, libc::SIGTERM) };
-        // Not on this thread: the process may wait for connections that this runtime holds.
+        // Poll instead of blocking this thread, because the process may be waiting for connections that this runtime
+        // holds.
         let status = loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 break status;
@@ -145,7 +146,7 @@ impl ServerProcess {
         self.child.id()
     }
 
-    /// Resident memory.
+    /// Returns the resident set size.
     pub fn memory_kib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status
@@ -155,8 +156,8 @@ impl ServerProcess {
         line.trim().trim_end_matches(" kB").parse().unwrap()
     }
 
-    /// Resident memory once it is down to `limit`, because what is free goes back to the system within seconds; as it is
-    /// if it stays above.
+    /// Waits for the resident set size to fall to `limit`, because free memory returns to the OS within seconds.
+    /// Returns the last measurement, which is above `limit` after a timeout.
     pub async fn settled_memory_kib(&self, limit: u64) -> u64 {
         let deadline = Instant::now() + SETTLE_MAX;
         loop {
@@ -168,7 +169,7 @@ impl ServerProcess {
         }
     }
 
-    /// What the process wrote to standard error so far.
+    /// Returns what the process has written to standard error so far.
     pub fn log(&self) -> String {
         self.log.lock().unwrap().clone()
     }
@@ -189,13 +190,13 @@ impl ServerProcess {
         self.session.clone()
     }
 
-    /// The answer of a statement as root, whatever it is.
+    /// Runs a statement as root and returns the response body, whether it succeeded or not.
     pub async fn sql(&self, sql: &str) -> Value {
         let answer = self.session.try_sql(sql, Value::Null).await;
-        answer.unwrap_or_else(|| panic!("no answer: {}", self.log()))
+        answer.unwrap_or_else(|| panic!("no response: {}", self.log()))
     }
 
-    /// The answer of a statement that must succeed.
+    /// Runs a statement that must succeed, and returns the response body.
     pub async fn sql_ok(&self, sql: &str) -> Value {
         let answer = self.sql(sql).await;
         assert_eq!(answer["status"], "success", "{sql}: {answer}");
@@ -203,8 +204,8 @@ impl ServerProcess {
     }
 }
 
-/// The program, away from what its user has: no setting of the environment that the tests run in reaches it, and what it
-/// tells other programs of this machine stays in `folder`.
+/// Returns a command for the binary, isolated from the developer's environment. It inherits no `KALAMDB_*` variables,
+/// and its discovery file is written under `dir`.
 pub fn program(folder: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kalamdb-server"));
     for (name, _) in std::env::vars_os() {
@@ -232,7 +233,7 @@ fn command(folder: &TempDir, settings: &[(String, String)]) -> Command {
     command
 }
 
-/// Where the server says that it is ready; `None` if it ends before.
+/// Returns the URL in the server's ready line, or `None` if the server exits first.
 fn address(output: impl Read) -> Option<String> {
     let mut lines = BufReader::new(output).lines().map_while(Result::ok);
     lines.find_map(|line| {
@@ -241,7 +242,7 @@ fn address(output: impl Read) -> Option<String> {
     })
 }
 
-/// Reads to the end, so that the process never blocks on a full pipe.
+/// Collects a stream until it closes, so that the process never blocks on a full pipe.
 fn collect(stream: impl Read + Send + 'static, into: Arc<Mutex<String>>) {
     std::thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {

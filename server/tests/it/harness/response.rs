@@ -1,8 +1,9 @@
-//! One HTTP answer as a whole.
+//! A fully buffered HTTP response, with helpers for assertions.
 
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
+/// The status, headers and body of an HTTP response.
 pub struct Answer {
     pub status: u16,
     pub headers: HeaderMap,
@@ -10,7 +11,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Sends a request and reads the answer to its end.
+    /// Sends a request and reads the whole response.
     pub async fn of(request: reqwest::RequestBuilder) -> Self {
         let response = request.send().await.unwrap();
         let (status, headers) = (response.status().as_u16(), response.headers().clone());
@@ -34,7 +35,7 @@ impl Answer {
         self.headers.get(name).map(|value| value.to_str().unwrap())
     }
 
-    /// The code in the envelope.
+    /// Returns the error code in the envelope, or an empty string.
     pub fn code(&self) -> String {
         self.json()["error"]["code"]
             .as_str()
@@ -42,12 +43,12 @@ impl Answer {
             .to_owned()
     }
 
-    /// Status and code of a refused request.
+    /// Returns the HTTP status and error code of a rejected request.
     pub fn refusal(&self) -> (u16, String) {
         (self.status, self.code())
     }
 
-    /// The text without the time that the request took, which differs each time.
+    /// Returns the body without `took`, which differs on every request.
     pub fn text_without_took(&self) -> String {
         let (before, rest) = self
             .text()

@@ -1,4 +1,4 @@
-//! A client that goes away takes its statement with it.
+//! A client disconnect cancels the running statement.
 
 use serde_json::json;
 
@@ -7,12 +7,12 @@ use crate::harness::TestNode;
 
 const RUNNING: &str = "kalamdb_sql_running";
 const CANCELLED: &str = "kalamdb_sql_cancelled_total";
-/// Every scan holds one until it ends.
+/// The gauge of open snapshots. Every running scan holds one.
 const SNAPSHOTS: &str = "kalamdb_store_snapshots";
 
-/// A table whose square has a hundred million rows.
+/// Starts a server with a table whose self-join has a hundred million rows.
 async fn prepared() -> TestNode {
-    // An hour: if cancelling does not work, the test does not end.
+    // With a one-hour timeout, the test hangs if cancellation does not work.
     let node = TestNode::start_with(&[("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000")]).await;
     node.sql_ok("root", "CREATE NAMESPACE app").await;
     node.sql_ok(

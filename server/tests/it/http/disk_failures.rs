@@ -1,4 +1,4 @@
-//! Broken and full disks, as clients learn of them.
+//! The errors that clients receive when the disk is corrupt or full.
 
 use std::path::Path;
 
@@ -19,7 +19,7 @@ async fn prepared(settings: &[(&str, &str)]) -> TestNode {
     node
 }
 
-/// Puts bytes that are no row in the place of row 2 of the only table.
+/// Overwrites row 2 of the only table with bytes that do not decode.
 fn damage(data: &Path) {
     let store = Store::open(&data.join("db"), &StoreOptions::default()).unwrap();
     let snapshot = store.snapshot();
@@ -75,7 +75,7 @@ async fn i13_a_damaged_row_is_an_error_and_not_left_out() {
     node.stop().await;
 }
 
-/// Makes the write-ahead logs that the database is going to begin a device which has no room.
+/// Links the next write-ahead log files to a device that is always full.
 #[cfg(target_os = "linux")]
 fn fill_disk(db: &Path) -> Vec<std::path::PathBuf> {
     let number = |name: &str| {
@@ -97,7 +97,7 @@ fn fill_disk(db: &Path) -> Vec<std::path::PathBuf> {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i12_a_full_disk_refuses_writes_and_loses_nothing() {
-    // Small, so that the log is changed soon.
+    // A small write buffer makes RocksDB switch to a new log file soon.
     let node = prepared(&[("KALAMDB_STORAGE_WRITE_BUFFER_BYTES", "262144")]).await;
     let links = fill_disk(&node.data().join("db"));
     let insert = |id: u64| json!({"sql": "INSERT INTO app.t VALUES ($1, $2)", "params": [id, "x".repeat(20_000)]});

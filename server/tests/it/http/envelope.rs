@@ -1,4 +1,4 @@
-//! The envelope of `/v1/api/sql`: which keys are there and which are not, and the status of each code.
+//! The response envelope of `/v1/api/sql`: which keys are present, and the HTTP status of each error code.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ async fn prepared() -> TestNode {
     node
 }
 
-/// The answer without `took`.
+/// Asserts that a statement's response, apart from `took`, has exactly the expected results.
 async fn check(node: &TestNode, sql: &str, expected_results: Value) {
     let answer = node.answer("root", &json!({"sql": sql})).await;
     let mut body = answer.json();

@@ -1,4 +1,4 @@
-//! A server that stops lets requests end and takes no new ones.
+//! During shutdown, requests in flight finish and new ones are rejected.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 
 use crate::harness::{Answer, TestNode, client};
 
-/// A route that answers when the test says so.
+/// A route that blocks until the test releases it.
 struct Gate {
     entered: Arc<Semaphore>,
     open: Arc<Semaphore>,
@@ -50,10 +50,10 @@ async fn a_stopping_server_ends_what_runs_and_refuses_the_rest() {
     gate.entered.acquire().await.unwrap().forget();
     let stopping = tokio::spawn(node.stop());
 
-    // A client of its own: connections from before the stop are closed when they are idle.
+    // Use a new client, because idle connections from before the shutdown are closed.
     let get = |path: &str| client().get(format!("{url}{path}"));
     let ready = loop {
-        // A connection on which nothing was asked yet may be closed when the stop begins.
+        // A connection that has not sent a request yet may be closed when the shutdown begins.
         let Ok(response) = get("/readyz").send().await else {
             continue;
         };

@@ -1,4 +1,4 @@
-//! A write with a `request_id` is executed once, however often it is sent.
+//! A write with a `request_id` is idempotent: it is executed once, however often it is sent.
 
 use serde_json::{Value, json};
 

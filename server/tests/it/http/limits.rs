@@ -1,4 +1,4 @@
-//! What is too large, too slow or too often is refused with its own code, and nothing is cut (I13).
+//! Size, time and rate limits. Each has its own error code, and no result is ever truncated (I13).
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use crate::harness::{Answer, ROOT_PASSWORD, TestNode};
 
 const BODY_BYTES_MAX: usize = 10 * 1024 * 1024;
 
-/// A statement that never ends by itself.
+/// A statement that never finishes.
 const ENDLESS: &str =
     "WITH RECURSIVE t AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM t) SELECT count(*) FROM t";
 
@@ -313,7 +313,7 @@ async fn a_user_of_a_network_listener_has_a_rate_limit() {
         None,
         "waiting does not make it shorter"
     );
-    // One after the other may be slower than the limit; at the same time they are not.
+    // Send the requests concurrently, because sequential ones might stay below the limit.
     let single = json!({"sql": "SELECT 1"});
     let refused = loop {
         let answers =

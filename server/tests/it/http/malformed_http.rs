@@ -1,11 +1,11 @@
-//! Bytes on a connection that no HTTP client would send.
+//! Malformed, incomplete and oversized HTTP, sent over a raw TCP connection.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use crate::harness::TestNode;
 
-/// Sends `bytes`, keeps the connection open for more, and returns what comes back until `enough` or its end.
+/// Sends `bytes` without closing the connection. Returns the response once `enough` accepts it or the server closes.
 async fn exchange(node: &TestNode, bytes: Vec<u8>, enough: fn(&str) -> bool) -> String {
     let address = node.url().replace("http://", "");
     let exchange = tokio::task::spawn_blocking(move || {
@@ -87,7 +87,7 @@ async fn headers_that_do_not_arrive_are_not_waited_for() {
     node.stop().await;
 }
 
-/// More than the buffers of a connection hold.
+/// A body size that exceeds the connection's buffers.
 const LARGE_BODY_BYTES: usize = 9_000_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

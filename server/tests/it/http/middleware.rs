@@ -1,4 +1,4 @@
-//! What every request passes: its id, CORS, and the net under panics.
+//! The middleware: request ids, CORS and panic handling.
 
 use axum::Router;
 use axum::routing::get;

@@ -1,4 +1,4 @@
-//! Every route answers as the contract says, and what is no route says so.
+//! Every route responds as documented, and unknown routes return an error.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::keys;
 use crate::harness::{Answer, ROOT_PASSWORD, TestNode};
 
-/// Method and path of everything that the server answers.
+/// The method and path of every route.
 const ROUTES: &[(&str, &str)] = &[
     ("GET", "/livez"),
     ("GET", "/readyz"),
@@ -178,7 +178,7 @@ async fn a_wrong_method_is_named_with_those_that_are_allowed() {
         assert!(
             answer
                 .text()
-                .contains(&format!("`{path}` does not answer {method}")),
+                .contains(&format!("`{path}` does not support the method {method}")),
             "{}",
             answer.text()
         );

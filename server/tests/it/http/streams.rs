@@ -1,4 +1,4 @@
-//! Arrow IPC and NDJSON: the same rows as in JSON, in another form.
+//! Arrow IPC and NDJSON streams return the same rows as JSON.
 
 use arrow::array::{Array as _, AsArray as _, RecordBatch};
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type, SchemaRef};
@@ -40,7 +40,7 @@ fn lines(answer: &Answer) -> Vec<Value> {
         .collect()
 }
 
-/// Numbers from 0 to 9999 in no order, without a table.
+/// A query that generates the numbers 0 to 9999, unordered and without a table.
 const TEN_THOUSAND: &str = "WITH d(n) AS (VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9)) \
     SELECT a.n + 10 * b.n + 100 * c.n + 1000 * e.n AS n FROM d a CROSS JOIN d b CROSS JOIN d c CROSS JOIN d e";
 

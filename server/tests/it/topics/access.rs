@@ -1,4 +1,4 @@
-//! Every write produces a message, and a consumer receives those that it may read.
+//! Every write produces a message, and a consumer receives only the messages that it may read.
 
 use kalam_link::{Auth, Client, SubscribeOptions};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ async fn start_with_writers() -> TestNode {
     node
 }
 
-/// The `user` of each message that a CONSUME returns.
+/// Returns the `user` of each message that a CONSUME returns.
 async fn users(node: &TestNode, consumer: &str, clauses: &str) -> Value {
     let sql = format!("CONSUME FROM ai.news {clauses} FROM EARLIEST");
     let answer = node.sql_ok(consumer, &sql).await;

@@ -1,4 +1,5 @@
-//! Workers and the server are killed at random while many users write: no message is missing, and those of each user come in order.
+//! Kills workers and the server at random while many users write. No message may be lost, and each user's messages must
+//! arrive in order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,19 +17,20 @@ use crate::text_generator::Numbers;
 const WRITERS: u64 = 16;
 const WORKERS: u64 = 4;
 const ROWS_OF_A_STATEMENT: u64 = 5;
-/// One handler in so many fails.
+/// One in this many handler calls fails.
 const FAILING: u64 = 500;
 
+/// The scale of the test.
 #[derive(Clone, Copy)]
 struct Size {
     users: u64,
     changes_of_a_user: u64,
     server_kills: u64,
-    /// At most so many messages are handled between two kills of a worker.
+    /// The maximum number of messages handled between two worker kills.
     worker_life: u64,
 }
 
-/// `KALAMDB_LONG_TESTS=1` has 100,000 changes of 1,000 users.
+/// Returns the scale. `KALAMDB_LONG_TESTS=1` selects 100,000 changes by 1,000 users.
 fn size() -> Size {
     let is_long = std::env::var_os("KALAMDB_LONG_TESTS").is_some();
     Size {
@@ -39,7 +41,7 @@ fn size() -> Size {
     }
 }
 
-/// What the handlers of all workers have done.
+/// The record of the messages that all workers have handled.
 #[derive(Default)]
 struct Ledger {
     /// The id that each user's next new message must have.
@@ -93,7 +95,7 @@ impl Worker {
         Self { client, task }
     }
 
-    /// Wherever it is, and without a word to the server.
+    /// Aborts the worker at an arbitrary point, without notifying the server.
     async fn kill(self) {
         self.task.abort();
         let ended = self.task.await;
@@ -106,7 +108,7 @@ impl Worker {
     }
 }
 
-/// Sends each statement until it is answered, to whichever server there is.
+/// Retries each statement until it gets a response, across server restarts.
 async fn write(mut sessions: watch::Receiver<Session>, writer: u64, size: Size) {
     for first in (0..size.changes_of_a_user).step_by(ROWS_OF_A_STATEMENT as usize) {
         let rows = (first..first + ROWS_OF_A_STATEMENT).map(|id| format!("({id}, 'text')"));
@@ -157,7 +159,7 @@ async fn i17_no_message_is_missing_or_overtakes_when_workers_and_server_are_kill
         {
             server.kill();
             server_kills += 1;
-            // The next server has another port.
+            // The restarted server has a different port.
             for worker in workers.drain(..) {
                 worker.kill().await;
             }

@@ -1,4 +1,4 @@
-//! The consumer of the Rust client.
+//! The Rust client's topic consumer.
 
 use std::sync::Mutex;
 
@@ -23,7 +23,7 @@ async fn a_failed_message_comes_again_before_the_next_of_its_user() {
     consumer.run_until(done, handler).await.unwrap();
     assert_eq!(seen, [(0, 1), (2, 1), (0, 2), (1, 1)]);
 
-    // The CONSUME that still waits gives back what it gets.
+    // The CONSUME that is still waiting nacks whatever it receives.
     write(&node, 3, &["bob"]).await;
     assert_eq!(take(&connect(&node).await, "WAIT 300").await, [3]);
     node.stop().await;

@@ -1,4 +1,4 @@
-//! Which worker gets which message, and when it comes again.
+//! Consumer groups: which worker receives a message, and when it is redelivered.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ async fn a_message_whose_time_is_over_goes_to_another_worker() {
     assert_eq!(report(&first, "KEEP", "OFFSETS (0)").await, 0);
     assert_eq!(report(&first, "NACK", "OFFSETS (0)").await, 0);
 
-    // A late ACK counts, but does not let the user's next message pass the worker that is still busy.
+    // A late ACK is accepted, but the user's next message still waits for the worker that is busy.
     report(&first, "ACK", "OFFSETS (0)").await;
     assert_eq!(take(&first, "ONE PER USER").await, NONE);
     report(&second, "NACK", "OFFSETS (0)").await;
@@ -78,7 +78,7 @@ async fn a_message_that_was_given_back_holds_up_only_its_user() {
     write(&node, 3, &["ann", "bob"]).await;
     assert_eq!(take(&worker, "").await, [4]);
     assert_eq!(of_group(&node, "lag, in_flight").await, json!(["4", "1"]));
-    // Somebody gives it up.
+    // Give up on the message by acknowledging it.
     node.sql_ok("root", "ACK ai.news GROUP 'g' OFFSETS (0)")
         .await;
     assert_eq!(take(&worker, "").await, [1, 3]);

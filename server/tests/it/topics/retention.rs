@@ -1,4 +1,5 @@
-//! What topics write and remove. What takes hours or days is done to the data folder of a stopped server.
+//! The data that topics store and remove. Steps that would take hours or days are applied directly to the data
+//! directory of a stopped server.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -40,7 +41,7 @@ fn entries(reader: &impl Reader) -> Entries {
     entries
 }
 
-/// Whether any key or value has the text.
+/// Returns whether any key or value contains the text.
 fn has_text(store: &Store, text: &str) -> bool {
     let has = |bytes: &[u8]| {
         bytes
@@ -51,7 +52,7 @@ fn has_text(store: &Store, text: &str) -> bool {
     entries.iter().any(|(_, key, value)| has(key) || has(value))
 }
 
-/// An insert by `ann` into a table of `ai`, as the server makes it.
+/// Builds the command for an insert by `ann` into a table of `ai`, as the server would.
 fn insert(applier: &Applier, table: &str, id: i32, time: Timestamp) -> Command {
     let (catalog, ann) = (applier.catalog(), UserId::new("ann").unwrap());
     let name = TableId::new(Namespace::new("ai").unwrap(), table).unwrap();
@@ -76,7 +77,8 @@ fn insert(applier: &Applier, table: &str, id: i32, time: Timestamp) -> Command {
     })
 }
 
-/// What an insert would add, and whether its commit would be synced.
+/// Applies an insert without committing it. Returns the entries that it would add, and whether its commit would be
+/// fsynced.
 fn rehearse(data: &Path, table: &str, time: Timestamp) -> (Entries, bool) {
     let store = open(data);
     let (mut applier, mut batch) = (Applier::load(&store).unwrap(), store.batch());
@@ -95,7 +97,7 @@ async fn i17_only_a_source_writes_more_and_then_also_a_stream_is_synced() {
         CREATE STREAM TABLE ai.quiet (id INT, body TEXT) WITH (TTL_SECONDS = 60);
         CREATE STREAM TABLE ai.heard (id INT, body TEXT) WITH (TTL_SECONDS = 60)";
     node.sql_ok("root", tables).await;
-    // Later than the server's own seqs, so that each rehearsal has the same.
+    // Use a time after the server's own seqs, so that every dry run gets the same seq.
     let time = Timestamp::now().plus_ms(24 * HOUR_MS);
     let all = |data: &Path| ["plain", "quiet", "heard"].map(|table| rehearse(data, table, time));
     let mut before = None;

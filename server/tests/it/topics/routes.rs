@@ -1,4 +1,4 @@
-//! `/v1/api/topics/*`.
+//! The `/v1/api/topics/*` routes.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +22,7 @@ pub(super) fn ack(upto_offset: u64) -> Value {
     json!({"topic_id": "ai.news", "group_id": "g", "partition_id": 0, "upto_offset": upto_offset})
 }
 
-/// The offsets of the messages, `next_offset` and `has_more`.
+/// Returns the offsets of the messages, `next_offset` and `has_more`.
 fn outline(answer: &Value) -> Value {
     let messages = answer["messages"].as_array().unwrap();
     let offsets = Value::from_iter(messages.iter().map(|message| message["offset"].clone()));

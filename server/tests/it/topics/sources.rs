@@ -1,4 +1,4 @@
-//! Which changes become messages, and what those say.
+//! Topic sources: which changes become messages, and what the messages contain.
 
 use kalam_link::{Auth, Client};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{connect, events, run_as, start};
 use crate::harness::TestNode;
 
-/// User, operation and payload without `_seq`, of all messages of a topic.
+/// Returns the user, operation and payload (without `_seq`) of every message in a topic.
 async fn messages(node: &TestNode, topic: &str) -> Value {
     let sql = format!("CONSUME FROM {topic} FROM EARLIEST");
     let events = events(&connect(node).await, &sql).await;
@@ -16,7 +16,7 @@ async fn messages(node: &TestNode, topic: &str) -> Value {
     }))
 }
 
-/// A topic with a source for each of the operations.
+/// Creates a topic with one source per operation.
 async fn topic(node: &TestNode, name: &str, table: &str, operations: &[&str], rest: &str) {
     node.sql_ok("root", &format!("CREATE TOPIC {name}")).await;
     for operation in operations {
@@ -128,7 +128,7 @@ async fn i17_deletes_of_many_cold_rows_are_all_told() {
     const ROWS: usize = 300;
     let node = start().await;
     topic(&node, "ai.gone", "ai.notes", &["DELETE"], "").await;
-    // More than a write carries for subscribers.
+    // More old rows than a write command carries for subscribers.
     let insert = format!(
         "INSERT INTO ai.notes SELECT value, repeat('x', 5000) FROM generate_series(1, {ROWS})"
     );
@@ -222,7 +222,7 @@ async fn a_source_follows_its_table_also_over_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i13_a_write_whose_message_is_too_large_is_refused() {
     let node = start().await;
-    // JSON writes this character with six bytes.
+    // JSON escapes this character with six bytes.
     let large = json!(["\u{1}".repeat(1 << 20)]);
     let sql = "INSERT INTO ai.notes VALUES (1, $1 || $1 || $1)";
     let answer = node.sql_params("bot", sql, large).await;

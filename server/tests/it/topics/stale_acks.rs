@@ -20,7 +20,7 @@ const DROPS: [&str; 5] = [
     "DROP NAMESPACE ai CASCADE; CREATE NAMESPACE ai; CREATE TABLE ai.notes (id INT PRIMARY KEY, body TEXT)",
 ];
 
-/// Runs `drop`, creates the topic again and gives it a message of `bob` at offset 0.
+/// Runs `drop`, re-creates the topic, and writes a message for `bob` at offset 0.
 async fn recreate(node: &TestNode, drop: &str, id: u32) {
     node.sql_ok("root", &format!("{drop}; {CREATE}")).await;
     write(node, id, &["bob"]).await;

@@ -1,5 +1,5 @@
-//! The Rust client on bad networks: whatever happens between it and the server, its rows end equal to the query's (I6),
-//! and a reader that cannot follow costs the server nothing (I7).
+//! The Rust client on bad networks. Its rows must converge to the query's result whatever the network does (I6), and a
+//! slow subscriber must not burden the server (I7).
 
 mod disconnects;
 mod slow_subscriber;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::proxy::Proxy;
 use super::raw_client::GUARD;
 
-/// A client that comes back soon, and does not take a slow link for a dead one.
+/// Builds a client that reconnects quickly and does not mistake a slow link for a dead one.
 fn client(proxy: &Proxy, token: &str) -> Client {
     Client::builder(proxy.url())
         .auth(Auth::jwt(token))
@@ -37,7 +37,7 @@ fn patient() -> HeartbeatOptions {
     }
 }
 
-/// Columns of rows, in their order.
+/// Returns the given columns of each row, in order.
 fn cells(rows: &[Arc<Row>], columns: &[&str]) -> Vec<Value> {
     rows.iter()
         .map(|row| {
@@ -66,7 +66,7 @@ async fn ends_as(live: &mut Live, columns: &[&str], selected: &Value, name: &str
     }
 }
 
-/// Lets others run while a condition is not there.
+/// Waits until a condition holds, letting other tasks run.
 async fn until(condition: impl Fn() -> bool) {
     let waiting = async {
         while !condition() {

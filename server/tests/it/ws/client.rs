@@ -1,5 +1,5 @@
-//! A client that keeps the rules. Every message that it receives must be one of the protocol, with no field more or
-//! less than the protocol's types have.
+//! A well-behaved WebSocket client for tests. It asserts that every received message has exactly the fields of the
+//! protocol's types.
 
 use std::collections::VecDeque;
 use std::io::Read as _;
@@ -17,7 +17,7 @@ use super::msgpack;
 use super::raw_client::{GUARD, assert_known};
 use crate::harness::TestNode;
 
-/// How a message came.
+/// The kind of frame in which a message arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carrier {
     Text,
@@ -25,24 +25,25 @@ pub enum Carrier {
     Gzip,
 }
 
-/// A message and how it came.
+/// A received message, with its frame encoding and sizes.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     pub message: Value,
     pub carrier: Carrier,
-    /// Before and after inflating.
+    /// The size before decompression. `message_bytes` is the size after it.
     pub frame_bytes: usize,
     pub message_bytes: usize,
 }
 
-/// How a socket ended: with a code, or without a close frame.
+/// The close code of a socket, or `None` if it ended without a close frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ending(pub Option<u16>);
 
+/// A test connection to `/v1/ws`.
 pub struct Client {
     socket: WebSocketStream<MaybeTlsStream<TcpStream>>,
     serialization: Serialization,
-    /// Received and not asked for yet.
+    /// Messages that have been received but not consumed by the test yet.
     waiting: VecDeque<Value>,
     queries: u64,
 }
@@ -53,24 +54,24 @@ pub enum Serialization {
     Msgpack,
 }
 
-/// What a subscription had to say before its changes.
+/// Everything that a subscription sent before its live changes.
 #[derive(Debug)]
 pub struct Load {
     pub ack: Value,
     pub rows: Vec<Value>,
-    /// `batch_control` of each batch.
+    /// The `batch_control` of each batch.
     pub batches: Vec<Value>,
-    /// Deletes of a resume.
+    /// The deletes sent during a resume.
     pub changes: Vec<Value>,
 }
 
 impl Load {
-    /// A column of the rows.
+    /// Returns one column of the rows.
     pub fn column(&self, name: &str) -> Vec<Value> {
         column(&self.rows, name)
     }
 
-    /// The seq up to which everything was sent.
+    /// Returns the seq up to which everything has been sent.
     pub fn last_seq(&self) -> u64 {
         let control = self.batches.last().unwrap_or(&self.ack["batch_control"]);
         control["last_seq_id"]
@@ -83,13 +84,13 @@ pub fn column(rows: &[Value], name: &str) -> Vec<Value> {
     rows.iter().map(|row| row[name].clone()).collect()
 }
 
-/// Every feature of this version.
+/// Returns a JSON protocol with the features `resync`, `auth_expiring`, `pong` and `seq`.
 pub fn all_features() -> Value {
     json!({"serialization": "json", "compression": "none", "features": ["resync", "auth_expiring", "pong", "seq"]})
 }
 
 impl Client {
-    /// An upgrade without a word about who it is, or with a token.
+    /// Opens a socket, optionally with a Bearer token on the upgrade.
     pub async fn connect(url: &str, query: &str, bearer: Option<&str>) -> Self {
         let url = format!("{}/v1/ws{query}", url.replace("http://", "ws://"));
         let mut request = url.into_client_request().unwrap();
@@ -106,12 +107,12 @@ impl Client {
         }
     }
 
-    /// A client of this generation, in JSON.
+    /// Connects and authenticates as a current client, using JSON.
     pub async fn open(node: &TestNode, user: &str) -> Self {
         Self::open_with(node, user, all_features()).await
     }
 
-    /// With a protocol of its own; `null` leaves it out.
+    /// Connects and authenticates with the given protocol. `null` omits it.
     pub async fn open_with(node: &TestNode, user: &str, protocol: Value) -> Self {
         let token = node.token(user).await;
         Self::open_by_token(node, &token, protocol).await
@@ -123,7 +124,7 @@ impl Client {
         client
     }
 
-    /// Authenticates; must succeed.
+    /// Authenticates, and asserts that it succeeds.
     pub async fn authenticate(&mut self, token: &str, protocol: Value) {
         let msgpack = protocol["serialization"] == "msgpack";
         let mut message = json!({"type": "authenticate", "method": "jwt", "token": token});
@@ -142,7 +143,7 @@ impl Client {
         }
     }
 
-    /// Writes and reads in this form from here on.
+    /// Switches the serialization for all later messages.
     pub fn speak(&mut self, serialization: Serialization) {
         self.serialization = serialization;
     }
@@ -153,7 +154,8 @@ impl Client {
         self.send_unchecked(message).await;
     }
 
-    /// Sends what may be no message of the protocol. A socket that the server has closed says so when it is read.
+    /// Sends a value that need not be a valid message. Write errors are ignored, because a closed socket is noticed on
+    /// the next read.
     pub async fn send_unchecked(&mut self, message: Value) {
         let frame = match self.serialization {
             Serialization::Json => Message::text(message.to_string()),
@@ -165,15 +167,15 @@ impl Client {
     pub async fn send_frame(&mut self, frame: Message) {
         let _ = tokio::time::timeout(GUARD, self.socket.send(frame))
             .await
-            .expect("the server takes what it is sent");
+            .expect("the server reads the frame in time");
     }
 
-    /// The next message in the order of the wire, or the end.
+    /// Returns the next message from the wire, or the close status.
     pub async fn receive(&mut self) -> Result<Delivery, Ending> {
         loop {
             let next = tokio::time::timeout(GUARD, self.socket.next())
                 .await
-                .expect("the server says something");
+                .expect("the server sends a message in time");
             match next {
                 Some(Ok(Message::Text(text))) => {
                     let message = serde_json::from_str(&text).unwrap();
@@ -190,7 +192,7 @@ impl Client {
         }
     }
 
-    /// Answers the close frame; who sent it first closes the connection.
+    /// Completes the close handshake. The side that sent the first close frame closes the connection.
     async fn wait_for_the_connection_to_end(&mut self) {
         let end = async { while let Some(Ok(_)) = self.socket.next().await {} };
         tokio::time::timeout(GUARD, end)
@@ -219,7 +221,7 @@ impl Client {
         delivery(message, Carrier::Gzip, bytes.len(), inflated.len())
     }
 
-    /// The next message that was not looked at yet.
+    /// Returns the next message that has not been consumed yet.
     pub async fn next(&mut self) -> Value {
         match self.waiting.pop_front() {
             Some(message) => message,
@@ -234,7 +236,7 @@ impl Client {
         }
     }
 
-    /// The first message that is wanted; the others wait.
+    /// Returns the first matching message. The others stay buffered.
     pub async fn next_where(&mut self, wanted: impl Fn(&Value) -> bool) -> Value {
         if let Some(at) = self.waiting.iter().position(&wanted) {
             return self.waiting.remove(at).unwrap();
@@ -248,32 +250,32 @@ impl Client {
         }
     }
 
-    /// The next message of one subscription.
+    /// Returns the next message of one subscription.
     pub async fn next_of(&mut self, id: &str) -> Value {
         self.next_where(|message| message["subscription_id"] == id)
             .await
     }
 
-    /// The next message of one subscription and its type.
+    /// Returns the next message of one subscription, and asserts its type.
     pub async fn next_typed(&mut self, id: &str, wanted: &str) -> Value {
         let message = self.next_of(id).await;
         assert_eq!(message["type"], wanted, "{message}");
         message
     }
 
-    /// An error about one subscription.
+    /// Returns the next message of one subscription, which must be an error.
     pub async fn error_of(&mut self, id: &str) -> Value {
         let error = self.next_typed(id, "error").await;
         assert!(!error["message"].as_str().unwrap().is_empty(), "{error}");
         error
     }
 
-    /// The code of an error about one subscription.
+    /// Returns the code of a subscription's next error.
     pub async fn code_of(&mut self, id: &str) -> String {
         self.error_of(id).await["code"].as_str().unwrap().to_owned()
     }
 
-    /// The next changes of one subscription.
+    /// Returns the next `count` changes of one subscription.
     pub async fn changes(&mut self, id: &str, count: usize) -> Vec<Value> {
         let mut changes = Vec::new();
         for _ in 0..count {
@@ -282,13 +284,13 @@ impl Client {
         changes
     }
 
-    /// Reads until the server has answered a ping: what was on its way is here. Needs `pong`.
+    /// Pings and waits for the pong, so that all earlier messages have arrived. Requires the `pong` feature.
     pub async fn ping(&mut self) {
         self.send(json!({"type": "ping"})).await;
         self.next_where(|message| is_type(message, "pong")).await;
     }
 
-    /// What was received for one subscription and not looked at yet.
+    /// Takes the buffered messages of one subscription.
     pub fn received_of(&mut self, id: &str) -> Vec<Value> {
         let (of, others) = self
             .waiting
@@ -298,18 +300,18 @@ impl Client {
         of
     }
 
-    /// What was received and not looked at yet.
+    /// Takes all buffered messages.
     pub fn received(&mut self) -> Vec<Value> {
         self.waiting.drain(..).collect()
     }
 
-    /// Nothing is said but the answer to a ping.
+    /// Asserts that nothing arrives before the response to a ping.
     pub async fn assert_quiet(&mut self) {
         self.ping().await;
         assert_eq!(self.waiting, Vec::<Value>::new());
     }
 
-    /// Reads to the end of the socket: what came, and how it ended.
+    /// Reads until the socket closes. Returns the messages and the close status.
     pub async fn end(&mut self) -> (Vec<Value>, Ending) {
         let mut messages: Vec<Value> = self.waiting.drain(..).collect();
         loop {
@@ -329,7 +331,7 @@ impl Client {
             .await;
     }
 
-    /// Subscribes to all rows and loads them.
+    /// Subscribes and reads the whole initial snapshot.
     pub async fn subscribe(&mut self, id: &str, sql: &str) -> Load {
         self.subscribe_with(id, sql, json!({})).await
     }
@@ -339,7 +341,7 @@ impl Client {
         self.load(id).await
     }
 
-    /// Reads an acknowledgement and every batch, asking for them.
+    /// Reads the acknowledgement, then requests and reads every batch.
     pub async fn load(&mut self, id: &str) -> Load {
         let ack = self.next_typed(id, "subscription_ack").await;
         let mut load = Load {
@@ -380,12 +382,12 @@ impl Client {
             .await;
     }
 
-    /// The answer of a statement over the socket.
+    /// Runs a statement over the socket and returns its result.
     pub async fn query(&mut self, sql: &str) -> Value {
         self.query_with(sql, json!({})).await
     }
 
-    /// With fields beside `sql`.
+    /// Runs a statement with extra message fields.
     pub async fn query_with(&mut self, sql: &str, mut fields: Value) -> Value {
         self.queries += 1;
         let id = format!("query-{}", self.queries);

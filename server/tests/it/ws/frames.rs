@@ -1,5 +1,6 @@
-//! Frames as RFC 6455 has them, by the cases of the Autobahn test suite. A server that does not echo answers a `ping`
-//! message that fills the frames; cases are numbered as Autobahn's.
+//! RFC 6455 conformance, following the cases and numbering of the Autobahn test suite.
+//!
+//! Autobahn expects an echo server. These tests instead send a padded `ping` message and expect a `pong` message.
 
 mod closing;
 mod fragments;
@@ -16,13 +17,13 @@ use super::msgpack;
 use super::raw_client::{BINARY, Frame, RawSocket, Received, TEXT, assert_known};
 use crate::harness::TestNode;
 
-/// Cases that run at the same time.
+/// The number of cases that run concurrently.
 const PARALLEL: usize = 8;
 
-/// The smallest `ping` message in each form.
+/// The smallest `ping` message in JSON.
 const PING_JSON: &str = r#"{"type":"ping"}"#;
 
-/// What messages are written in.
+/// The serialization of a case's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     Json,
@@ -39,7 +40,7 @@ impl Form {
         }
     }
 
-    /// A `ping` message of `size` bytes. No message has 0 bytes.
+    /// Builds a `ping` message of `size` bytes. Size 0 yields an empty payload, which is not a valid message.
     fn ping(self, size: usize) -> Vec<u8> {
         if size == 0 {
             return Vec::new();
@@ -55,7 +56,7 @@ impl Form {
                     msgpack::write(&json!({"type": "ping", "x": "x".repeat(padding)}))
                 };
                 let around = padded(0).len();
-                // The length of the padding takes up to four bytes more itself.
+                // The padding's length prefix takes up to four more bytes.
                 (0..=4)
                     .filter_map(|length| size.checked_sub(around + length))
                     .map(padded)
@@ -68,29 +69,29 @@ impl Form {
     }
 }
 
-/// How a case ends.
+/// The expected end of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    /// Nothing was wrong: the client closes in order.
+    /// The client closes the socket normally, with no error.
     Fine,
-    /// The server closes with one of these codes, when it was not closed before.
+    /// The server closes with one of these codes, unless the socket is already closed.
     Failed(&'static [u16]),
-    /// The client has closed: the server answers with this code.
+    /// The client has sent a close frame, and the server replies with this code.
     Closed(Option<u16>),
 }
 
 const PROTOCOL_ERROR: End = End::Failed(&[1002]);
 const NO_UTF8: End = End::Failed(&[1007]);
 
-/// What is sent and what must come back.
+/// A test case: the frames to send and the expected response.
 #[derive(Clone, Debug)]
 struct Case {
     number: String,
     form: Form,
     sent: Vec<Sent>,
-    /// `ping` messages that are answered.
+    /// The number of `ping` messages that get a response.
     answers: usize,
-    /// Payloads of the pong frames, in order.
+    /// The expected payloads of the pong frames, in order.
     pongs: Vec<Vec<u8>>,
     end: End,
 }
@@ -98,7 +99,7 @@ struct Case {
 #[derive(Clone, Debug)]
 struct Sent {
     bytes: Vec<u8>,
-    /// Bytes that leave at a time.
+    /// The number of bytes per write.
     chop: usize,
 }
 
@@ -118,7 +119,7 @@ impl Case {
         Self::new(number, Form::Json)
     }
 
-    /// Sends a frame of its own.
+    /// Sends a frame in a separate write.
     fn frame(mut self, frame: &Frame) -> Self {
         let bytes = frame.bytes();
         let chop = bytes.len();
@@ -130,14 +131,14 @@ impl Case {
         frames.into_iter().fold(self, Self::frame)
     }
 
-    /// Sends a `ping` message in one frame, which is answered.
+    /// Sends a `ping` message in one frame, and expects a response.
     fn ping(mut self, size: usize) -> Self {
         let frame = Frame::new(self.form.opcode(), self.form.ping(size));
         self.answers += 1;
         self.frame(&frame)
     }
 
-    /// Everything leaves in one piece, whatever the frames are.
+    /// Sends all frames in a single write.
     fn at_once(mut self) -> Self {
         let bytes: Vec<u8> = self.sent.drain(..).flat_map(|sent| sent.bytes).collect();
         self.sent = vec![Sent {
@@ -147,7 +148,7 @@ impl Case {
         self
     }
 
-    /// Everything leaves in pieces of `size` bytes.
+    /// Sends all frames in writes of `size` bytes.
     fn in_chops(mut self, size: usize) -> Self {
         self = self.at_once();
         self.sent[0].chop = size;
@@ -169,7 +170,7 @@ impl Case {
         self
     }
 
-    /// The ways in which frames can leave: frame by frame, in one piece, byte by byte.
+    /// Returns variants of the case that are sent frame by frame, in one write, and byte by byte.
     fn in_each_way(self) -> Vec<Self> {
         let way = |case: Self, way: &str| Self {
             number: format!("{} {way}", self.number),
@@ -221,13 +222,13 @@ impl Case {
     }
 }
 
-/// What came back, by kind: frames that control the connection may overtake messages.
+/// The received frames, grouped by kind because control frames may overtake messages.
 #[derive(Debug, Default)]
 struct Came {
     answers: usize,
     pongs: Vec<Vec<u8>>,
     errors: Vec<Value>,
-    /// Codes of close frames.
+    /// The codes of the close frames.
     closed: Vec<Option<u16>>,
 }
 
@@ -254,7 +255,7 @@ impl Came {
     }
 }
 
-/// Runs cases against a server of their own; says how many.
+/// Runs the cases against a new server, and returns their number.
 async fn run(cases: Vec<Case>) -> usize {
     let node = TestNode::start().await;
     let (url, token) = (node.url(), node.token("root").await);
@@ -266,7 +267,7 @@ async fn run(cases: Vec<Case>) -> usize {
     cases.len()
 }
 
-/// `bytes` as people read them.
+/// Formats bytes as hexadecimal.
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");

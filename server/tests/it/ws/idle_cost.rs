@@ -1,23 +1,24 @@
-//! What sockets cost that only wait.
+//! The memory cost of idle sockets and subscriptions.
 
 use serde_json::json;
 
 use super::raw_client::{RawSocket, Received};
 use crate::harness::ServerProcess;
 
-/// Sockets before memory is looked at: what is made once is there then.
+/// The sockets opened before memory is first measured, so that the baseline includes one-time allocations.
 const WARM_UP: usize = 200;
-/// Fewer than the files that every system lets a process have open.
+/// The number of measured sockets. It is below the default open file limit of every system.
 const SOCKETS: usize = 600;
 
 const IDLE_BYTES_MAX: u64 = 6 * 1_024;
 
-/// As many as a socket may have.
+/// The maximum number of subscriptions per socket.
 const SUBSCRIPTIONS: usize = 100;
-// 600 bytes, and what an allocator keeps back for its threads.
+// 600 bytes, plus the allocator's per-thread reserves.
 const SUBSCRIPTION_BYTES_MAX: u64 = 800;
 
-/// Bytes that the server took since it had `before` KiB, for each of `count` things that may cost `each_max`.
+/// Returns the server's memory growth since `before` (in KiB), in bytes per item. `each_max` is the budget for each of
+/// the `count` items.
 async fn cost(server: &ServerProcess, before: u64, count: usize, each_max: u64) -> u64 {
     let count = count as u64;
     let limit = before + count * each_max / 1_024;
@@ -55,7 +56,7 @@ async fn an_idle_socket_costs_a_few_kilobytes() {
     server.stop().await;
 }
 
-/// Adds a subscription with each of these numbers to each socket, with a text that no other has.
+/// Adds one subscription per number to each socket, each with unique SQL.
 async fn watch(sockets: &mut [RawSocket], numbers: std::ops::Range<usize>) {
     for (socket_number, socket) in sockets.iter_mut().enumerate() {
         for number in numbers.clone() {
@@ -77,7 +78,7 @@ async fn watch(sockets: &mut [RawSocket], numbers: std::ops::Range<usize>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_with_a_text_of_its_own_costs_some_hundred_bytes() {
-    // Sockets that wait for their turn answer no pings.
+    // Sockets that the test is not currently reading do not respond to pings.
     let settings = [("KALAMDB_WEBSOCKET_PING_AFTER_MS", "600000")];
     let server = ServerProcess::start(&settings).await;
     server.sql_ok("CREATE NAMESPACE app").await;

@@ -1,4 +1,4 @@
-//! Two users hold the same subscriptions and never hear a byte of each other (I8).
+//! Two users hold the same subscriptions and never receive any of each other's data (I8).
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use super::client::{Client, Serialization};
 use super::prepared;
 use crate::harness::TestNode;
 
-/// Every form of a subscription: SQL, parameters, options. `{other}` stands for the other user, `{seq}` for the seq of a
-/// row of the other user.
+/// Returns every form of subscription: SQL, parameters and options. `other` is the other user's name, and `seq` is the
+/// seq of one of that user's rows.
 fn forms(other: &str, seq: u64) -> Vec<Value> {
     let sql = |sql: &str| json!({"sql": sql, "options": {}});
     let with = |sql: &str, options: Value| json!({"sql": sql, "options": options});
@@ -59,7 +59,7 @@ fn forms(other: &str, seq: u64) -> Vec<Value> {
         sql("SELECT * FROM app.typing WHERE what LIKE 'CANARY%'"),
         with("SELECT * FROM app.typing", json!({"from": seq})),
         with("SELECT * FROM app.typing", json!({"last_rows": 5})),
-        // Refused, or nothing of the other's.
+        // These are either rejected or return none of the other user's rows.
         sql(&format!("SELECT * FROM {other}.notes")),
         sql(&format!(
             "EXECUTE AS USER '{other}' (SELECT * FROM app.notes)"
@@ -106,7 +106,7 @@ async fn insert(node: &TestNode, user: &str, id: u32) {
     node.sql_ok(user, &sql).await;
 }
 
-/// Seqs of all rows that a user has at this moment.
+/// Returns the seqs of all of a user's current rows.
 async fn seqs(node: &TestNode, user: &str) -> BTreeSet<u64> {
     let mut seqs = BTreeSet::new();
     for table in ["notes", "typing"] {
@@ -120,7 +120,7 @@ async fn seqs(node: &TestNode, user: &str) -> BTreeSet<u64> {
     seqs
 }
 
-/// Writes of every kind; the last one is what the other subscriptions are waited for with.
+/// Performs every kind of write. The last write is the marker that the subscriptions wait for.
 async fn write(node: &TestNode, user: &str, round: u32) -> BTreeSet<u64> {
     let mut seen = BTreeSet::new();
     let first = 100 * (round + 1);
@@ -147,7 +147,7 @@ async fn write(node: &TestNode, user: &str, round: u32) -> BTreeSet<u64> {
     seen
 }
 
-/// Everything that a client heard.
+/// A client that records every message it receives.
 struct Listener {
     me: &'static str,
     client: Client,
@@ -179,7 +179,7 @@ impl Listener {
         listener
     }
 
-    /// Hears all that is on its way.
+    /// Receives every message that is in flight.
     async fn listen(&mut self) {
         loop {
             self.client.ping().await;
@@ -193,7 +193,7 @@ impl Listener {
         }
     }
 
-    /// Takes a message, and asks for the next batch if there is one.
+    /// Records a message, and requests the next batch if there is one.
     async fn hear(&mut self, message: Value) {
         let has_more = message["batch_control"]["has_more"] == true;
         if has_more && message["type"] == "initial_data_batch" {
@@ -203,7 +203,7 @@ impl Listener {
         self.heard.push(message);
     }
 
-    /// Hears until there is a row that the user wrote after everybody else, in the subscription to everything.
+    /// Receives until the unfiltered subscription delivers `canary`, which the user wrote after all other writes.
     async fn listen_until(&mut self, canary: &str) {
         let has_come = |message: &Value| {
             message["subscription_id"] == "0" && message["rows"].to_string().contains(canary)
@@ -215,7 +215,7 @@ impl Listener {
         self.listen().await;
     }
 
-    /// Nothing of the other's: neither text, nor a seq, nor how many there are.
+    /// Asserts that nothing of the other user's was received: no text, no seq and no row count.
     fn check(&self, others: &BTreeSet<u64>) {
         let other = other_of(self.me);
         let canary = format!("CANARY-{other}");
@@ -246,7 +246,8 @@ impl Listener {
     }
 }
 
-/// Seqs in rows and changes. That of a snapshot is the group's, and says nothing about whose writes it counts.
+/// Collects the seqs in rows and changes. A snapshot's seq is excluded, because it belongs to the whole group and does
+/// not reveal who wrote.
 fn row_seqs(value: &Value, found: &mut BTreeSet<u64>) {
     match value {
         Value::Object(fields) => {
@@ -298,7 +299,7 @@ async fn i8_subscriptions_of_every_form_tell_each_user_only_of_their_own_rows() 
     node.stop().await;
 }
 
-/// Ids of subscriptions belong to their socket.
+/// Subscription ids are scoped to their socket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i8_the_same_id_of_two_users_is_two_subscriptions() {
     let node = node().await;
@@ -316,7 +317,7 @@ async fn i8_the_same_id_of_two_users_is_two_subscriptions() {
     node.stop().await;
 }
 
-/// Whether somebody else has a subscription cannot be found out by killing it.
+/// Trying to kill another user's subscription does not reveal whether it exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i8_the_subscriptions_of_others_are_neither_seen_nor_ended() {
     let node = node().await;
@@ -342,7 +343,8 @@ async fn i8_the_subscriptions_of_others_are_neither_seen_nor_ended() {
     node.stop().await;
 }
 
-/// `{t}` is a table that exists but is hidden from the caller, or one of the same length that does not exist.
+/// Subscriptions in which `{t}` is either a table hidden from the caller or a missing table with a name of the same
+/// length.
 const PROBES: &[&str] = &[
     "SELECT * FROM secret.{t}",
     "SELECT id FROM secret.{t} WHERE id = 1",
@@ -424,7 +426,7 @@ async fn i8_missing_and_forbidden_tables_are_byte_equal() {
     node.stop().await;
 }
 
-/// A table that was open and is hidden is, from then on, like one that never was.
+/// Once a public table becomes private, it behaves like a table that never existed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i8_a_table_that_became_private_tells_no_more() {
     let node = node().await;

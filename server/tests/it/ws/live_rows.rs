@@ -1,4 +1,4 @@
-//! What a client shows: rows by key, made of batches and changes.
+//! A client-side model of a live query's rows, built from batches and changes.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::client::{Client, Load};
 
+/// The current rows of one subscription, by key.
 pub struct View {
     id: String,
     key: Vec<String>,
@@ -27,7 +28,7 @@ impl View {
         view
     }
 
-    /// A resume on top of what is there.
+    /// Applies an initial snapshot or a resume on top of the current rows.
     pub fn load(&mut self, load: &Load) {
         for row in &load.rows {
             self.put(row);
@@ -37,12 +38,12 @@ impl View {
         }
     }
 
-    /// The rows of another view.
+    /// Replaces the rows with those of `other`.
     pub fn copy(&mut self, other: &Self) {
         self.rows.clone_from(&other.rows);
     }
 
-    /// A message of the subscription while it is live.
+    /// Applies a `change` message.
     pub fn change(&mut self, message: &Value) {
         assert_eq!(message["type"], "change", "{message}");
         assert_eq!(message["subscription_id"], self.id.as_str());
@@ -70,7 +71,7 @@ impl View {
         serde_json::to_string(&cells).unwrap()
     }
 
-    /// The rows as a SELECT of these columns gives them, by key.
+    /// Returns the given columns of each row, in key order.
     pub fn cells(&self, columns: &[&str]) -> Vec<Value> {
         self.rows
             .values()
@@ -82,7 +83,7 @@ impl View {
         self.rows.len()
     }
 
-    /// Takes changes until the rows are those of a SELECT, and then those that are on their way.
+    /// Applies changes until the rows equal a SELECT's result, then applies any that are still in flight.
     pub async fn follow(&mut self, client: &mut Client, columns: &[&str], selected: &Value) {
         while !self.is(columns, selected) {
             let message = client.next_of(&self.id).await;
@@ -95,7 +96,7 @@ impl View {
         assert!(self.is(columns, selected), "{}: {selected}", self.id);
     }
 
-    /// Whether the rows are those of a SELECT of these columns, in whatever order.
+    /// Returns whether the rows equal a SELECT's result, ignoring order.
     pub fn is(&self, columns: &[&str], selected: &Value) -> bool {
         sorted(self.cells(columns)) == sorted(selected.as_array().unwrap().clone())
     }

@@ -1,4 +1,4 @@
-//! Peers that break every rule: each gets its error or its close, and the server stays as it was.
+//! Clients that violate the protocol in every way. Each gets an error or is closed, and the server is unharmed.
 
 use futures::StreamExt as _;
 use serde_json::{Value, json};
@@ -10,14 +10,14 @@ use super::raw_client::{
 use crate::harness::ServerProcess;
 use crate::text_generator::{Numbers, message};
 
-/// Sequences of the short form; `KALAMDB_LONG_TESTS=1` sends ten times as many.
+/// The number of sequences by default. `KALAMDB_LONG_TESTS=1` sends ten times as many.
 const SEQUENCES: u64 = 10_000;
-/// Sequences before memory is looked at.
+/// The sequences that run before memory is first measured.
 const WARM_UP: u64 = 1_000;
 const PARALLEL: usize = 48;
 const GROWTH_MAX_KIB: u64 = 64 * 1_024;
 
-/// Codes with which the server may close a socket of a peer that breaks the rules.
+/// The close codes that the server may use for a misbehaving client.
 const CLOSES: [u16; 5] = [1002, 1003, 1007, 1008, 1009];
 
 const ALL: &str = "SELECT * FROM app.t";
@@ -35,7 +35,7 @@ async fn hostile_peers_get_their_error_and_leave_the_server_as_it_was() {
     server
         .sql_ok(&format!("INSERT INTO app.t VALUES {}", rows.join(", ")))
         .await;
-    // Connections that are half open until the end: nobody waits for them.
+    // These connections stay half-open until the end, and must not block anything.
     let mut idle = Vec::new();
     for _ in 0..20 {
         idle.push(RawSocket::open(server.url(), "/v1/ws", &[]).await.unwrap());
@@ -85,7 +85,7 @@ async fn run(server: &ServerProcess, seeds: std::ops::Range<u64>) {
         .await;
 }
 
-/// What one peer does.
+/// The randomized behaviour of one client.
 struct Sequence<'a> {
     seed: u64,
     numbers: Numbers,
@@ -93,11 +93,11 @@ struct Sequence<'a> {
     token: &'a str,
 }
 
-/// How a socket ended up.
+/// The messages that a socket received, and its final state.
 #[derive(Debug)]
 struct Outcome {
     messages: Vec<Value>,
-    /// The code of the close frame; `None` if the socket still answers.
+    /// The close code, or `None` if the socket is still open.
     closed: Option<u16>,
 }
 
@@ -142,7 +142,7 @@ impl Sequence<'_> {
         RawSocket::open(self.url, "/v1/ws", &[]).await.unwrap()
     }
 
-    /// A socket that is past authentication.
+    /// Opens an authenticated socket.
     async fn known(&self, serialization: &str) -> RawSocket {
         let mut socket = self.stranger().await;
         let protocol =
@@ -151,7 +151,7 @@ impl Sequence<'_> {
         socket
     }
 
-    /// Asks whether the socket still answers, and reads what came before.
+    /// Pings to find out whether the socket is still open, and collects the messages before the response.
     async fn outcome(&self, socket: &mut RawSocket) -> Outcome {
         socket.send_message(&json!({"type": "ping"})).await;
         let mut messages = Vec::new();
@@ -177,13 +177,13 @@ impl Sequence<'_> {
         Outcome { messages, closed }
     }
 
-    /// The server closes with this code.
+    /// Asserts that the server closes the socket with this code.
     async fn assert_closed(&self, socket: &mut RawSocket, wanted: u16) {
         let outcome = self.outcome(socket).await;
         assert_eq!(outcome.closed, Some(wanted), "{}: {outcome:?}", self.seed);
     }
 
-    /// The server says one of these codes; whether it goes on is its choice.
+    /// Asserts that the server sends one of these error codes. It may or may not close the socket.
     async fn assert_refused(&self, socket: &mut RawSocket, wanted: &[&str]) {
         let outcome = self.outcome(socket).await;
         let codes = outcome.codes();
@@ -197,7 +197,7 @@ impl Sequence<'_> {
         }
     }
 
-    /// The socket goes on.
+    /// Asserts that the socket stays open.
     async fn assert_open(&self, socket: &mut RawSocket) -> Outcome {
         let outcome = self.outcome(socket).await;
         assert_eq!(outcome.closed, None, "{}: {outcome:?}", self.seed);
@@ -208,7 +208,7 @@ impl Sequence<'_> {
         from[self.size(from.len())].clone()
     }
 
-    /// Below `end`.
+    /// Returns a number in `0..end`.
     fn size(&mut self, end: usize) -> usize {
         usize::try_from(self.numbers.below(end as u64)).unwrap()
     }
@@ -219,7 +219,7 @@ impl Sequence<'_> {
             .collect()
     }
 
-    /// A message that is sound.
+    /// Returns a random valid message.
     fn sound(&mut self) -> Value {
         let sound = [
             json!({"type": "subscribe", "subscription": {"id": "s", "sql": ALL, "options": {"batch_size": 10, "last_rows": 5}}}),
@@ -254,7 +254,7 @@ impl Sequence<'_> {
         self.stranger_refused(&mut socket, &["AUTH_REQUIRED"]).await;
     }
 
-    /// A stranger's ping is no sign of life, so the error or the close is awaited.
+    /// Waits for the error or close directly, because an unauthenticated client cannot use a ping.
     async fn stranger_refused(&self, socket: &mut RawSocket, wanted: &[&str]) {
         let received = socket.next().await;
         match received {
@@ -491,7 +491,7 @@ impl Sequence<'_> {
         self.assert_open(&mut socket).await;
     }
 
-    /// Whatever they mean: the connection ends, with or without a close frame.
+    /// Sends random bytes and disconnects. The server may or may not send a close frame.
     async fn known_peer_sends_random_bytes(&mut self) {
         let mut socket = self.known("json").await;
         let bytes = self.bytes(300);
@@ -607,7 +607,7 @@ impl Sequence<'_> {
         self.assert_open(&mut socket).await;
     }
 
-    /// Answers pile up until it goes.
+    /// Lets responses pile up until the client disconnects.
     async fn known_peer_does_not_read(&mut self) {
         let mut socket = self.known("json").await;
         for n in 0..5 {

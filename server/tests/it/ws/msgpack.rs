@@ -1,17 +1,17 @@
-//! MessagePack by its specification, read into JSON values, so that tests see every field that was sent.
+//! An independent MessagePack decoder that produces JSON values, so that tests see every field that was sent.
 
 use kalam_link_core::codec::Frame;
 use kalam_link_core::message::Serialization;
 use serde_json::{Map, Value};
 
-/// The bytes of one value.
+/// Encodes one value.
 pub fn write(value: &Value) -> Vec<u8> {
     Frame::encode(value, Serialization::Msgpack)
         .as_bytes()
         .to_vec()
 }
 
-/// Reads one value that takes up all of the bytes.
+/// Decodes one value, which must use all of the bytes.
 pub fn read(bytes: &[u8]) -> Value {
     let mut reader = Reader(bytes);
     let value = reader.value();
@@ -19,6 +19,7 @@ pub fn read(bytes: &[u8]) -> Value {
     value
 }
 
+/// A cursor over the bytes that remain to be decoded.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -1,10 +1,11 @@
-//! Recorded talks with clients of earlier generations (`fixtures/*.jsonl`), played against the server: what it says must
-//! be what they know, field by field.
+//! Replays recorded conversations of older clients (`fixtures/*.jsonl`). The server's messages must match them field by
+//! field.
 //!
-//! Each line is one step: `connect`, `send`, `receive`, `sql` (by root, over HTTP) or `disconnect`. In what is received
-//! `<number>`, `<digits>` and `<text>` stand for values that vary; with a name after a colon the value is remembered,
-//! must be the same where it stands again, and fills in what is sent. `as` says how the message comes, if not in the
-//! negotiated form.
+//! Each line is one step: `connect`, `send`, `receive`, `sql` (run as root over HTTP) or `disconnect`.
+//!
+//! In a received message, `<number>`, `<digits>` and `<text>` match values that vary. With a name after a colon, the
+//! value is captured: it must be equal wherever the name appears again, and it is substituted into sent messages. `as`
+//! gives the frame encoding if it is not the negotiated one.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +31,7 @@ async fn a_client_that_turns_compression_off_works_unchanged() {
     Player::start().await.play("token-json.jsonl").await;
 }
 
+/// The state of one replay.
 struct Player {
     node: TestNode,
     client: Option<Client>,
@@ -129,7 +131,7 @@ impl Player {
         assert_eq!(delivery.carrier, carrier, "{place}: {}", delivery.message);
     }
 
-    /// A message to send, with what was remembered in it.
+    /// Returns a message to send, with the captured values substituted.
     fn filled(&self, message: &Value) -> Value {
         match message {
             Value::String(text) if text == "<password>" => USER_PASSWORD.into(),
@@ -147,7 +149,7 @@ impl Player {
     }
 }
 
-/// Whether a message has exactly these fields, in these types, with these values.
+/// Returns whether a message has exactly the expected fields, types and values.
 fn matches(expected: &Value, received: &Value, remembered: &mut BTreeMap<String, u64>) -> bool {
     match (expected, received) {
         (Value::String(text), _) if text.starts_with('<') && text.ends_with('>') => {

@@ -1,4 +1,4 @@
-//! Live queries on tables with policies (I16): rooms come and go, and nothing of other rooms is ever sent.
+//! Live queries with row-level security (I16). Users join and leave rooms, and never receive rows of other rooms.
 
 mod model;
 mod non_interference;
@@ -12,7 +12,7 @@ use crate::harness::TestNode;
 
 const ALL: &str = "SELECT * FROM app.messages";
 
-/// Alice is in room 1. Rooms 1 and 2 have the messages 1 to 3.
+/// Starts a server where alice is a member of room 1, and rooms 1 and 2 each have the messages 1 to 3.
 async fn chat() -> TestNode {
     let node = prepared(&[
         "CREATE SHARED TABLE app.members (user_id TEXT, room_id BIGINT, last_read INT, PRIMARY KEY (user_id, room_id))",
@@ -26,7 +26,7 @@ async fn chat() -> TestNode {
     node
 }
 
-/// Cases of the tests with random input; `KALAM_PROPERTY_CASES` asks for another number.
+/// Returns the number of cases for randomized tests. `KALAM_PROPERTY_CASES` overrides the default.
 fn cases(usually: u64) -> u64 {
     let asked = std::env::var("KALAM_PROPERTY_CASES").ok();
     asked.and_then(|n| n.parse().ok()).unwrap_or(usually)
@@ -37,7 +37,7 @@ async fn post(node: &TestNode, room: u32, id: u32) {
     node.sql_ok("root", &sql).await;
 }
 
-/// The rooms of the rows that follow a `resync`.
+/// Expects a `resync`, and returns the rooms of the reloaded rows.
 async fn reloaded(client: &mut Client, id: &str, reason: &str) -> Vec<Value> {
     assert_eq!(client.next_typed(id, "resync").await["reason"], reason);
     client.load(id).await.column("room_id")

@@ -1,4 +1,4 @@
-//! The WebSocket part of the wire contract, line by line.
+//! Tests of each rule of the WebSocket protocol.
 
 mod bytes;
 mod changes;
@@ -21,19 +21,19 @@ use serde_json::{Value, json};
 use super::{prepared, prepared_with};
 use crate::harness::TestNode;
 
-/// A table that everybody reads.
+/// A shared table that every user can read.
 const BOARD: &str = "CREATE TABLE app.board (id BIGINT PRIMARY KEY, body TEXT, n INT) WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC')";
-/// A table of which everybody has rows.
+/// A USER table.
 const NOTES: &str = "CREATE TABLE app.notes (id BIGINT PRIMARY KEY, body TEXT, n INT)";
-/// Rows that end after an hour.
+/// A STREAM table whose rows expire after an hour.
 const TYPING: &str = "CREATE TABLE app.typing (what TEXT) WITH (TYPE='STREAM', TTL_SECONDS=3600)";
 
-/// A server with [`BOARD`].
+/// Starts a server with [`BOARD`].
 async fn board() -> TestNode {
     prepared(&[BOARD]).await
 }
 
-/// Adds rows `ids` to the board; `n` is the id, too.
+/// Inserts rows with these ids into the board. `n` equals the id.
 async fn post(node: &TestNode, ids: impl IntoIterator<Item = u32>) {
     let rows: Vec<String> = ids
         .into_iter()
@@ -47,12 +47,12 @@ async fn root(node: &TestNode, sql: &str) {
     node.sql_ok("root", sql).await;
 }
 
-/// Rows of the answer to a SELECT by root.
+/// Runs a SELECT as root and returns its rows.
 async fn selected(node: &TestNode, sql: &str) -> Value {
     node.sql_ok("root", sql).await["results"][0]["rows"].clone()
 }
 
-/// Names of an object's fields, in alphabetical order.
+/// Returns the sorted keys of a JSON object.
 fn keys(object: &Value) -> Vec<&str> {
     let map = object
         .as_object()
@@ -62,12 +62,12 @@ fn keys(object: &Value) -> Vec<&str> {
     names
 }
 
-/// BIGINT cells, as rows have them.
+/// Encodes ids as BIGINT values appear in rows.
 fn ids(ids: impl IntoIterator<Item = u32>) -> Vec<Value> {
     ids.into_iter().map(|id| json!(id.to_string())).collect()
 }
 
-/// The seq in a row's `_seq` cell, which is text.
+/// Parses a row's `_seq`, which is a string.
 fn seq(row: &Value) -> u64 {
     row["_seq"]
         .as_str()

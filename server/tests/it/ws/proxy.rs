@@ -1,4 +1,4 @@
-//! A link between clients and a server that a test cuts in the middle of frames, or lets through as slowly as it wants.
+//! A TCP proxy that can cut connections mid-frame, or throttle the server's output.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -9,31 +9,31 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinHandle;
 
-// Below the size of most frames, so that a cut often falls into one.
+// Smaller than most frames, so that a cut often falls inside one.
 const CHUNK_BYTES: usize = 97;
 
-// What the system keeps of a slow link, as small as it allows: the server has to feel the reader's pace.
+// A minimal OS buffer for a slow link, so that the server sees backpressure at the reader's pace.
 const SLOW_BUFFER_BYTES: u32 = 4_096;
 
-/// Listens on a free port and passes each connection on. Ends when it is dropped.
+/// A proxy that listens on a free port and forwards each connection. It stops when it is dropped.
 pub struct Proxy {
     address: SocketAddr,
     links: Links,
     accepting: JoinHandle<()>,
 }
 
-/// Open connections, each with what cuts it.
+/// The open connections, each represented by the signal that cuts it.
 type Links = Arc<Mutex<Vec<Arc<Notify>>>>;
 
-/// How fast the server's bytes pass.
+/// The rate at which the server's bytes are forwarded.
 #[derive(Clone)]
 enum Pace {
     Full,
-    /// A chunk for each permit.
+    /// One chunk per permit.
     Permits(Arc<Semaphore>),
 }
 
-/// Lets chunks of a slow proxy pass.
+/// The handle that releases chunks through a throttled proxy.
 #[derive(Clone)]
 pub struct Valve(Arc<Semaphore>);
 
@@ -42,7 +42,7 @@ impl Valve {
         self.0.add_permits(chunks);
     }
 
-    /// From here on everything passes.
+    /// Removes the throttle.
     pub fn open(&self) {
         self.0.add_permits(Semaphore::MAX_PERMITS / 2);
     }
@@ -53,7 +53,7 @@ impl Proxy {
         Self::with_pace(server, Pace::Full).await
     }
 
-    /// Nothing that the server says passes unless the valve lets it.
+    /// Starts a proxy that forwards the server's bytes only when the throttle releases them.
     pub async fn slow(server: &str) -> (Self, Valve) {
         let permits = Arc::new(Semaphore::new(0));
         let proxy = Self::with_pace(server, Pace::Permits(Arc::clone(&permits))).await;
@@ -77,7 +77,7 @@ impl Proxy {
         format!("http://{}", self.address)
     }
 
-    /// Cuts one of the open connections, chosen by a number; false if there is none.
+    /// Cuts the open connection selected by `choice`. Returns false if there is none.
     pub fn cut(&self, choice: u64) -> bool {
         let mut links = self.links.lock().unwrap();
         if links.is_empty() {
@@ -121,7 +121,8 @@ async fn accept(listener: TcpListener, server: SocketAddr, pace: Pace, links: Li
     }
 }
 
-/// Until one side ends or the link is cut. What was read and not passed on is lost, as on a network.
+/// Forwards bytes until one side closes or the link is cut. Bytes that were read but not forwarded are lost, as on a
+/// real network.
 async fn pass(client: TcpStream, server: TcpStream, pace: &Pace, cut: &Notify) {
     let (mut from_client, to_client) = client.into_split();
     let (from_server, mut to_server) = server.into_split();

@@ -1,5 +1,5 @@
-//! A WebSocket client that can break every rule: it sends frames as they are given and says what comes back. What the
-//! server may send is checked, what is sent is not.
+//! A low-level WebSocket client that can violate the protocol. It sends frames exactly as given, and validates only
+//! what the server sends.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ pub const CLOSE: u8 = 8;
 pub const PING: u8 = 9;
 pub const PONG: u8 = 10;
 
-/// Longer than any server takes on any machine: a test that hangs fails.
+/// A generous timeout that turns a hang into a test failure.
 pub const GUARD: Duration = Duration::from_secs(60);
 
-/// Any 16 bytes in base64.
+/// The `Sec-WebSocket-Key`: 16 arbitrary bytes in base64.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 
-/// A frame as a client sends it.
+/// A client frame, which may be deliberately invalid.
 #[derive(Clone, Debug)]
 pub struct Frame {
     fin: bool,
@@ -54,13 +54,13 @@ impl Frame {
         Self::new(CLOSE, payload)
     }
 
-    /// Not the last of its message.
+    /// Clears the FIN bit, so that more fragments follow.
     pub fn more(mut self) -> Self {
         self.fin = false;
         self
     }
 
-    /// With these three bits before the opcode.
+    /// Sets the three reserved bits.
     pub fn reserved(mut self, bits: u8) -> Self {
         self.reserved = bits;
         self
@@ -71,7 +71,7 @@ impl Frame {
         self
     }
 
-    /// Says that this many bytes follow, whatever does.
+    /// Declares this payload length, regardless of the actual payload.
     pub fn declared(mut self, bytes: u64) -> Self {
         self.declared = Some(bytes);
         self
@@ -104,7 +104,7 @@ impl Frame {
     }
 }
 
-/// A message in frames of at most `size` bytes of payload.
+/// Splits a message into frames with at most `size` bytes of payload.
 pub fn fragments(opcode: u8, payload: &[u8], size: usize) -> Vec<Frame> {
     let mut frames: Vec<Frame> = payload
         .chunks(size)
@@ -115,7 +115,7 @@ pub fn fragments(opcode: u8, payload: &[u8], size: usize) -> Vec<Frame> {
     frames
 }
 
-/// What came from the server.
+/// A message, control frame or disconnect from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
     Text(String),
@@ -124,12 +124,12 @@ pub enum Received {
     Pong(Vec<u8>),
     /// A close frame with its code, if it has one.
     Close(Option<u16>),
-    /// The connection is gone.
+    /// The connection has closed.
     End,
 }
 
 impl Received {
-    /// The message in a data frame that is not compressed.
+    /// Decodes the message in an uncompressed data frame.
     pub fn message(&self) -> Option<Value> {
         match self {
             Self::Text(text) => Some(serde_json::from_str(text).unwrap()),
@@ -139,19 +139,20 @@ impl Received {
     }
 }
 
-/// An upgrade that was refused.
+/// The HTTP response to a rejected upgrade.
 #[derive(Debug)]
 pub struct Refused {
     pub status: u16,
     pub head: String,
 }
 
+/// A TCP connection that reads and writes raw WebSocket frames.
 pub struct RawSocket {
     stream: TcpStream,
     received: Vec<u8>,
-    /// The fragments of a message that came so far.
+    /// The opcode and payload of a partly received message.
     begun: Option<(u8, Vec<u8>)>,
-    /// The head of the answer to the upgrade.
+    /// The status line and headers of the upgrade response.
     pub head: String,
 }
 
@@ -188,7 +189,7 @@ impl RawSocket {
         Ok(socket)
     }
 
-    /// Sends the head of a request and reads that of the answer.
+    /// Sends a raw HTTP request, and reads the status line and headers of the response.
     pub async fn request(url: &str, request: &[u8]) -> Self {
         let address = url.trim_start_matches("http://");
         let stream = TcpStream::connect(address).await.unwrap();
@@ -212,7 +213,7 @@ impl RawSocket {
         }
     }
 
-    /// Authenticates in band, with `protocol` as it is given.
+    /// Sends `authenticate` with exactly the given `protocol`.
     pub async fn authenticate(&mut self, token: &str, protocol: &Value) {
         let message =
             json!({"type": "authenticate", "method": "jwt", "token": token, "protocol": protocol});
@@ -228,11 +229,11 @@ impl RawSocket {
         assert_eq!(message["type"], "auth_success", "{message}");
     }
 
-    /// A server that has had enough does not take everything: what it says about it is read, not the failed write.
+    /// Sends raw bytes. Write errors are ignored, because the server may close early and the test checks what it sent.
     pub async fn send(&mut self, bytes: &[u8]) {
         let _ = tokio::time::timeout(GUARD, self.stream.write_all(bytes))
             .await
-            .expect("the server takes what it is sent");
+            .expect("the server reads the bytes in time");
     }
 
     pub async fn send_frame(&mut self, frame: &Frame) {
@@ -244,7 +245,7 @@ impl RawSocket {
             .await;
     }
 
-    /// In pieces that leave one by one.
+    /// Sends the bytes in separate writes of `size` bytes.
     pub async fn send_in_chops(&mut self, bytes: &[u8], size: usize) {
         for chop in bytes.chunks(size) {
             self.send(chop).await;
@@ -252,7 +253,7 @@ impl RawSocket {
         }
     }
 
-    /// The next message or control frame.
+    /// Returns the next message or control frame.
     pub async fn next(&mut self) -> Received {
         loop {
             while let Some((fin, opcode, payload)) = self.take_frame() {
@@ -266,7 +267,7 @@ impl RawSocket {
         }
     }
 
-    /// Everything until the connection is gone.
+    /// Returns everything received until the connection closes.
     pub async fn rest(&mut self) -> Vec<Received> {
         let mut all = Vec::new();
         loop {
@@ -303,7 +304,7 @@ impl RawSocket {
         }
     }
 
-    /// A frame that has come as a whole.
+    /// Takes the next frame from the buffer, if it is complete.
     fn take_frame(&mut self) -> Option<(bool, u8, Vec<u8>)> {
         let [first, second, ..] = *self.received.as_slice() else {
             return None;
@@ -328,11 +329,11 @@ impl RawSocket {
         self.received.get(2..2 + N)?.try_into().ok()
     }
 
-    /// Whether there was more to read.
+    /// Reads more input. Returns false at the end of the stream.
     async fn fill(&mut self) -> bool {
         let read = tokio::time::timeout(GUARD, self.stream.read_buf(&mut self.received))
             .await
-            .expect("the server says something or closes the connection");
+            .expect("the server sends data or closes the connection in time");
         matches!(read, Ok(read) if read > 0)
     }
 }
@@ -364,7 +365,7 @@ fn data(opcode: u8, payload: Vec<u8>) -> Received {
     }
 }
 
-/// Whether a message is one that this version of the server may send, and nothing more than that.
+/// Asserts that a message is one that this server version may send, with no extra fields.
 pub fn assert_known(message: &Value) {
     let frame = codec::Frame::Text(message.to_string());
     let typed = decode_server(&frame, Serialization::Json)

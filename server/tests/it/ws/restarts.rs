@@ -1,4 +1,4 @@
-//! Subscribers that come back to a server which was killed or stopped meanwhile.
+//! Subscribers that reconnect after the server was killed or shut down.
 
 use serde_json::{Value, json};
 
@@ -34,13 +34,13 @@ async fn loaded(server: &ServerProcess) -> Load {
     connected(server).await.subscribe("s", ALL).await
 }
 
-/// Two changes that a subscriber misses: one key is gone, one came.
+/// Makes two changes that a subscriber misses: one delete and one insert.
 async fn change(server: &ServerProcess) {
     server.sql_ok("DELETE FROM app.board WHERE id = 1").await;
     server.sql_ok("INSERT INTO app.board VALUES (4, 'd')").await;
 }
 
-/// The subscriber goes on from `from`, and gets what it missed.
+/// Asserts that a subscriber can resume from `from` and receives the missed changes.
 async fn assert_resumes(server: &ServerProcess, from: u64) {
     let mut client = connected(server).await;
     let load = client.subscribe_with("s", ALL, json!({"from": from})).await;
@@ -70,7 +70,7 @@ async fn i6_who_comes_back_after_a_kill_with_relaxed_loads_anew() {
     let expected: Vec<Value> = ["2", "3", "4", "5"].map(Value::from).to_vec();
     assert_eq!(load.column("id"), expected);
 
-    // What was seen since then can be gone on from.
+    // A seq seen after the restart can be resumed from.
     let mut again = connected(&server).await;
     let rest = again
         .subscribe_with("s", ALL, json!({"from": load.last_seq()}))

@@ -1,4 +1,4 @@
-//! `POST /v1/api/auth/exchange`: a provider's token becomes a session.
+//! `POST /v1/api/auth/exchange`, which exchanges an OIDC token for a session.
 
 use jsonwebtoken::get_current_timestamp;
 use kalam_link::{Auth, Client as Link};

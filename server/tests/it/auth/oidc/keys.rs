@@ -1,4 +1,4 @@
-//! Keys are fetched, kept and replaced, whatever their provider does.
+//! Fetching, caching and rotating a provider's keys, including when the provider misbehaves.
 
 use futures::future::join_all;
 use serde_json::json;
@@ -66,7 +66,7 @@ async fn known_keys_outlast_a_provider_that_is_down() {
         (503, Some("1"))
     );
     assert_eq!(answer.json()["error"], "provider_unavailable");
-    // No `auth_error`, after which a client would give up.
+    // The server must not send `auth_error`, which would make a client give up.
     let mut client = Client::connect(&node.url(), "", None).await;
     let authenticate = json!({"type": "authenticate", "method": "jwt", "token": token});
     client.send(authenticate).await;

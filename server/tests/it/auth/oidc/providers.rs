@@ -13,7 +13,7 @@ fn token(issuer: &Issuer, subject: &str, fields: &Value) -> String {
     Key::numbered(0).sign(&with(issuer.claims(subject), fields))
 }
 
-/// The JSON blocks of the guide with this tag.
+/// Returns the guide's JSON blocks that have this tag.
 fn blocks(tag: &str) -> Vec<Value> {
     let opening = format!("```json {tag}\n");
     let parse = |rest: &str| serde_json::from_str(rest.split("```").next().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! `oidc.providers` in a file and in the environment. Nothing is started here, so nothing is fetched.
+//! Parsing `oidc.providers` from a file and from the environment. No server is started, so no keys are fetched.
 
 use kalam_server::config::{Config, Overrides};
 use serde_json::{Value, json};

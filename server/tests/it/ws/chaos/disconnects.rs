@@ -1,4 +1,4 @@
-//! Connections that break all the time while many write.
+//! Cuts connections repeatedly while many clients write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,10 +16,10 @@ const CUTS: u64 = 200;
 const USERS: u64 = 4;
 const WRITERS_OF_A_USER: u64 = 5;
 
-/// Acknowledged writes between two cuts: enough for a client to come back now and then before the next one.
+/// The acknowledged writes between two cuts. There are enough for a client to sometimes reconnect before the next cut.
 const WRITES_BETWEEN: u64 = 40;
 
-/// Few, so that rows are written again and again.
+/// The number of keys. It is small, so that rows are overwritten often.
 const KEYS: u64 = 60;
 
 const TABLES: &[&str] = &[
@@ -32,7 +32,7 @@ const TABLES: &[&str] = &[
 
 const COLUMNS: &[&str] = &["id", "grp", "body", "score", "_seq"];
 
-/// One for each subscriber; five for each user. What stands after FROM, in the order of the live rows.
+/// The text after FROM for each subscriber, five per user. Each ORDER BY matches the order of the live rows.
 const FILTERS: &[&str] = &[
     "app.own ORDER BY id",
     "app.common WHERE grp = 2 ORDER BY id",
@@ -64,12 +64,12 @@ fn select(filter: &str) -> String {
     format!("SELECT {} FROM {filter}", COLUMNS.join(", "))
 }
 
-/// Whose subscription this is: each user has some of every table.
+/// Returns the user who owns a subscription. Each user has subscriptions on every table.
 fn user_of(subscriber: usize) -> String {
     name(subscriber as u64 % USERS)
 }
 
-/// What the writers share with the test.
+/// The state shared between the writers and the test.
 #[derive(Default)]
 struct Progress {
     written: AtomicU64,
@@ -132,7 +132,7 @@ async fn write(node: Arc<TestNode>, writer: u64, progress: Arc<Progress>) {
     }
 }
 
-/// `fresh` counts keys of the stream, whose rows are never written twice.
+/// Generates a random write. `fresh` is the next key of the STREAM table, whose keys are never reused.
 fn statement(numbers: &mut Numbers, fresh: &mut u64) -> (&'static str, Value) {
     let id = numbers.below(KEYS).to_string();
     match numbers.below(9) {

@@ -1,4 +1,4 @@
-//! A reader a hundred times slower than those who write.
+//! A subscriber that is a hundred times slower than the writers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use crate::ws::proxy::{Proxy, Valve};
 
 const WRITERS: u64 = 16;
 const KEYS: u64 = 500;
-/// The change of one such row, with its old one, takes two chunks of the proxy or three.
+/// The size of a row's body. One change, including the old row, takes two or three chunks of the proxy.
 const BODY_BYTES: usize = 4_000;
 
-/// Before memory is looked at: what writing itself takes is there then.
+/// The writes before memory is first measured, so that the baseline includes the cost of writing itself.
 const WARM_UP: u64 = 20_000;
-// Twice what memory may grow by: a server that kept all of it for the reader would be found out.
+// Writes twice the allowed memory growth, which would expose a server that buffered everything for the subscriber.
 const WRITES: u64 = 32_000;
 
-/// One chunk passes for so many writes.
+/// The proxy forwards one chunk per this many writes.
 const WRITES_PER_CHUNK: u64 = 100;
 
 const GROWTH_KIB_MAX: u64 = 64 * 1_024;
@@ -68,12 +68,12 @@ async fn i7_a_reader_a_hundred_times_slower_is_right_and_costs_little() {
     server.stop().await;
 }
 
-/// The newest version of each row that the reader was shown.
+/// The newest version of each row that the subscriber has seen.
 #[derive(Default)]
 struct Shown(HashMap<String, i64>);
 
 impl Shown {
-    /// No row goes back to an older version.
+    /// Reads the pending snapshots, and asserts that no row goes back to an older version.
     fn look(&mut self, live: &mut Live) {
         while let Some(Some(snapshot)) = live.next().now_or_never() {
             for row in snapshot.unwrap().rows {
@@ -92,7 +92,7 @@ impl Shown {
     }
 }
 
-/// Writes versions from `begin` on, each row by one writer only so that versions rise.
+/// Writes versions starting at `begin`. Each row has a single writer, so its versions only increase.
 async fn write(server: &ServerProcess, begin: u64, count: u64, valve: Option<&Valve>) {
     let writers = (0..WRITERS).map(|writer| {
         let valve = valve.cloned();

@@ -1,4 +1,4 @@
-//! Section 7: how sockets close.
+//! Autobahn section 7: the close handshake.
 
 use super::{Case, End, Form, PING_JSON, PROTOCOL_ERROR, hex, run};
 use crate::ws::raw_client::{CLOSE, CONTINUATION, Frame, PING, TEXT};
@@ -7,7 +7,7 @@ const ECHOED: [u16; 13] = [
     1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 3000, 3999, 4000, 4999,
 ];
 
-/// What stands for something else on the wire, is reserved, or is no code.
+/// Close codes that must not appear on the wire, are reserved or are out of range.
 const REFUSED: [u16; 13] = [
     0, 999, 1004, 1005, 1006, 1015, 1016, 1100, 2000, 2999, 5000, 65_534, 65_535,
 ];
@@ -106,7 +106,7 @@ async fn autobahn_7_close_codes() {
         b"\xc3",
     ] {
         let case = Case::json(format!("7.5.1 reason {}", hex(reason)));
-        // That the reason is no text and that the frame is malformed are both true.
+        // Either code is correct: the reason is not UTF-8, and the frame is malformed.
         cases.push(
             case.frame(&Frame::close(1000, reason))
                 .ends(End::Failed(&[1007, 1002])),

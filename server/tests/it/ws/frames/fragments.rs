@@ -1,9 +1,10 @@
-//! Section 5: messages in several frames, with others between them; section 10: messages that a client's library cuts.
+//! Autobahn section 5 (fragmented messages, with other frames in between) and section 10 (automatic fragmentation by a
+//! client library).
 
 use super::{Case, Form, PING_JSON, PROTOCOL_ERROR, run};
 use crate::ws::raw_client::{CONTINUATION, Frame, PING, PONG, TEXT, fragments};
 
-/// A `ping` message in two frames.
+/// Returns a `ping` message in two frames.
 fn halves() -> [Frame; 2] {
     let (first, second) = PING_JSON.split_at(7);
     [
@@ -12,7 +13,7 @@ fn halves() -> [Frame; 2] {
     ]
 }
 
-/// A frame that continues nothing.
+/// Returns a continuation frame with no message to continue.
 fn stray() -> Frame {
     Frame::new(CONTINUATION, "non-continuation payload")
 }
@@ -92,7 +93,7 @@ async fn autobahn_5_fragmentation() {
     println!("{} cases", run(cases).await);
 }
 
-/// Beyond Autobahn's list, by the same rules.
+/// Returns further fragmentation cases that Autobahn does not have.
 fn more_fragmentation() -> Vec<Case> {
     let [first, second] = halves();
     let mut cases = vec![
@@ -129,7 +130,7 @@ fn more_fragmentation() -> Vec<Case> {
     cases
 }
 
-/// With a ping between each two frames.
+/// Inserts a ping frame between every two frames.
 fn interleaved(frames: &[Frame]) -> Vec<Frame> {
     let mut all = Vec::new();
     for frame in frames {

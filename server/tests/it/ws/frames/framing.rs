@@ -1,5 +1,5 @@
-//! Sections 1 to 4: frames of every size, pings and pongs, reserved bits and opcodes; and masks, which Autobahn cannot
-//! leave out.
+//! Autobahn sections 1 to 4: frame sizes, pings and pongs, reserved bits and opcodes. Also covers unmasked frames,
+//! which Autobahn cannot send.
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ async fn autobahn_1_framing() {
     let mut cases = Vec::new();
     for (section, form) in [("1.1", Form::Json), ("1.2", Form::Msgpack)] {
         let empty = Frame::new(form.opcode(), "");
-        // An empty frame is sound, and no message of the protocol.
+        // An empty frame is valid, but it is not a protocol message.
         cases.push(
             Case::new(format!("{section}.1"), form)
                 .frame(&empty)
@@ -136,7 +136,7 @@ async fn frames_without_a_mask_are_refused() {
     run(vec![message]).await;
 }
 
-/// A length has 63 bits at most.
+/// A payload length has at most 63 bits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frames_of_an_impossible_length_are_refused() {
     let cases = [1 << 63, u64::MAX, i64::MAX.unsigned_abs()].map(|bytes| {
@@ -147,7 +147,7 @@ async fn frames_of_an_impossible_length_are_refused() {
     run(cases.into()).await;
 }
 
-/// Sections 12 and 13: the server compresses by its own protocol and takes part in no extension.
+/// Autobahn sections 12 and 13. The server compresses at the message level and negotiates no extension.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_12_extensions_are_declined() {
     let node = TestNode::start().await;
@@ -175,7 +175,7 @@ async fn autobahn_12_extensions_are_declined() {
     node.stop().await;
 }
 
-/// A server that wants binary messages was asked for them.
+/// Binary messages are accepted only after MessagePack has been negotiated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binary_frames_need_messagepack() {
     let node = TestNode::start().await;

@@ -1,4 +1,4 @@
-//! Section 9: large messages, many messages, many pieces. The server takes 1 MB in one message and no more.
+//! Autobahn section 9: large messages, many messages and many fragments. The server accepts at most 1 MB per message.
 
 use serde_json::json;
 
@@ -33,7 +33,7 @@ async fn autobahn_9_large_messages() {
     println!("{} cases", run(cases).await);
 }
 
-/// Each waits for the answer to the one before, as over a slow line.
+/// Each message waits for the response to the previous one, as on a slow link.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_9_messages_one_after_another() {
     let node = TestNode::start().await;
@@ -48,7 +48,7 @@ async fn autobahn_9_messages_one_after_another() {
     node.stop().await;
 }
 
-/// A message whose frames leave one for each round trip, which a ping makes.
+/// Sends one fragment per round trip, using pings to wait for each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_9_messages_over_many_round_trips() {
     let node = TestNode::start().await;
@@ -81,7 +81,8 @@ fn pong() -> Received {
     Received::Text(r#"{"type":"pong"}"#.to_owned())
 }
 
-/// Only what makes the message too large is left unsent: the answer must not get lost with bytes that nobody reads.
+/// The data that would exceed the limit is not sent, because unread data could reset the connection and lose the
+/// response.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_9_messages_over_the_limit_are_refused() {
     const TOO_LARGE: End = End::Failed(&[1009]);
@@ -108,7 +109,7 @@ async fn autobahn_9_messages_over_the_limit_are_refused() {
     println!("{} cases", run(cases).await);
 }
 
-/// The code says what the close frame cannot.
+/// An `error` message gives the details that the close frame cannot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_over_the_limit_is_named() {
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_MESSAGE_BYTES_MAX", "100000")]).await;

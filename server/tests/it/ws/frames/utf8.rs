@@ -1,4 +1,4 @@
-//! Section 6: text that is UTF-8, and every way in which it is not.
+//! Autobahn section 6: valid and invalid UTF-8 in text frames.
 
 use super::{Case, NO_UTF8, PING_JSON, PROTOCOL_ERROR, run};
 use crate::ws::raw_client::{CONTINUATION, Frame, TEXT, fragments};
@@ -6,7 +6,7 @@ use crate::ws::raw_client::{CONTINUATION, Frame, TEXT, fragments};
 const GREEK: &[u8] = "κόσμε".as_bytes();
 const MANY: &str = "Hello-µ@ßöäüàá-UTF-8!!";
 
-/// Bytes that are UTF-8, by Autobahn's number.
+/// Valid UTF-8 sequences, with their Autobahn case numbers.
 const VALID: &[(&str, &[u8])] = &[
     ("6.2", MANY.as_bytes()),
     ("6.5.1", b"hello$world"),
@@ -34,7 +34,7 @@ const VALID: &[(&str, &[u8])] = &[
     ("6.23.7", b"\xef\xbf\xbf"),
 ];
 
-/// Bytes that are not.
+/// Invalid UTF-8 sequences, with their Autobahn case numbers.
 const INVALID: &[(&str, &[u8])] = &[
     (
         "6.3",
@@ -44,14 +44,14 @@ const INVALID: &[(&str, &[u8])] = &[
         "6.4",
         b"\xce\xba\xe1\xbd\xb9\xcf\x83\xce\xbc\xce\xb5\xf4\x90\x80\x80edited",
     ),
-    // First and last sequences of lengths that do not exist, and beyond U+10FFFF.
+    // The first and last sequences of lengths that UTF-8 does not allow, and code points beyond U+10FFFF.
     ("6.8.1", b"\xf8\x88\x80\x80\x80"),
     ("6.8.2", b"\xfc\x84\x80\x80\x80\x80"),
     ("6.10.1", b"\xf7\xbf\xbf\xbf"),
     ("6.10.2", b"\xfb\xbf\xbf\xbf\xbf"),
     ("6.10.3", b"\xfd\xbf\xbf\xbf\xbf\xbf"),
     ("6.11.5", b"\xf4\x90\x80\x80"),
-    // Continuation bytes alone.
+    // Lone continuation bytes.
     ("6.12.1", b"\x80"),
     ("6.12.2", b"\xbf"),
     ("6.12.3", b"\x80\xbf"),
@@ -74,11 +74,11 @@ const INVALID: &[(&str, &[u8])] = &[
         "6.15.1",
         b"\xc0\xe0\x80\xf0\x80\x80\xdf\xef\xbf\xf7\xbf\xbf",
     ),
-    // Bytes that stand nowhere.
+    // Bytes that never occur in UTF-8.
     ("6.16.1", b"\xfe"),
     ("6.16.2", b"\xff"),
     ("6.16.3", b"\xfe\xfe\xff\xff"),
-    // Longer than needed: a slash, the largest of each length, NUL.
+    // Overlong encodings: a slash, the largest of each length, and NUL.
     ("6.17.1", b"\xc0\xaf"),
     ("6.17.2", b"\xe0\x80\xaf"),
     ("6.17.3", b"\xf0\x80\x80\xaf"),
@@ -94,7 +94,7 @@ const INVALID: &[(&str, &[u8])] = &[
     ("6.19.3", b"\xf0\x80\x80\x80"),
     ("6.19.4", b"\xf8\x80\x80\x80\x80"),
     ("6.19.5", b"\xfc\x80\x80\x80\x80\x80"),
-    // Halves of UTF-16, alone and in pairs.
+    // UTF-16 surrogates, alone and in pairs.
     ("6.20.1", b"\xed\xa0\x80"),
     ("6.20.2", b"\xed\xad\xbf"),
     ("6.20.3", b"\xed\xae\x80"),
@@ -112,7 +112,7 @@ const INVALID: &[(&str, &[u8])] = &[
     ("6.21.8", b"\xed\xaf\xbf\xed\xbf\xbf"),
 ];
 
-/// Numbers and bytes of [`VALID`], and of the code points that are no characters.
+/// Returns the cases of [`VALID`], plus the Unicode noncharacters.
 fn valid() -> Vec<(String, Vec<u8>)> {
     let ends = (0..=16).flat_map(|plane| [plane << 16 | 0xfffe, plane << 16 | 0xffff]);
     let others = (1..).zip(ends).map(|(number, code): (u32, u32)| {
@@ -122,7 +122,7 @@ fn valid() -> Vec<(String, Vec<u8>)> {
     listed(VALID).chain(others).collect()
 }
 
-/// Numbers and bytes of [`INVALID`], of all continuation bytes and of all starts without any.
+/// Returns the cases of [`INVALID`], plus all continuation bytes and all lead bytes without a continuation.
 fn invalid() -> Vec<(String, Vec<u8>)> {
     let continuations = ("6.12.8".to_owned(), (0x80..=0xbf).collect());
     let starts = [
@@ -148,7 +148,7 @@ fn listed(table: &[(&str, &[u8])]) -> impl Iterator<Item = (String, Vec<u8>)> {
         .map(|(number, bytes)| ((*number).to_owned(), bytes.to_vec()))
 }
 
-/// A `ping` message that holds the bytes.
+/// Returns a `ping` message that contains the bytes.
 fn around(bytes: &[u8]) -> Vec<u8> {
     [&br#"{"type":"ping","x":""#[..], bytes, br#""}"#].concat()
 }
@@ -190,7 +190,7 @@ async fn autobahn_6_text_that_is_no_utf8_closes_with_1007() {
     println!("{} cases", run(cases).await);
 }
 
-/// Sections 6.1 and 6.6: empty frames, and every beginning of a text.
+/// Autobahn sections 6.1 and 6.6: empty frames, and every prefix of a string.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autobahn_6_text_that_is_cut() {
     let (nothing, end) = (Frame::new(TEXT, "").more(), Frame::new(CONTINUATION, ""));
@@ -205,7 +205,7 @@ async fn autobahn_6_text_that_is_cut() {
         Case::json("6.1.3")
             .frames([&nothing, &middle, &end])
             .answers(1),
-        // NUL is UTF-8, but stands in no JSON.
+        // NUL is valid UTF-8 but not valid in JSON.
         Case::json("6.7.1")
             .frame(&Frame::new(TEXT, around(b"\0")))
             .ends(PROTOCOL_ERROR),

@@ -1,4 +1,5 @@
-//! A naive model of policies: all rows in maps, and every condition evaluated for every row.
+//! A naive reference model of row-level security. It keeps all rows in maps and evaluates every condition for every
+//! row.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,7 @@ pub const USERS: [&str; 3] = ["alice", "bob", "carol"];
 pub const ROOMS: u64 = 4;
 pub const IDS: u64 = 5;
 
-/// Room and id.
+/// The room and id of a message.
 pub type Key = (u64, u64);
 
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,7 @@ pub enum Command {
     Delete,
 }
 
-/// A part of a condition; they are joined by AND.
+/// One conjunct of a policy's condition.
 #[derive(Clone, Copy, Debug)]
 enum Part {
     True,
@@ -36,9 +37,9 @@ enum Part {
     EvenId,
     Member,
     Admin,
-    /// The id is that of one of the user's rooms: a list on another column.
+    /// The message's id equals one of the user's rooms, which applies the membership list to another column.
     IdListed,
-    // Not of the key.
+    // Conditions on columns outside the key.
     Own,
     SmallN,
 }
@@ -52,7 +53,7 @@ pub struct Policy {
 
 #[derive(Clone, Default)]
 pub struct Model {
-    /// Whether the member is an admin.
+    /// The memberships by user and room. The value is whether the member is an admin.
     pub members: BTreeMap<(&'static str, u64), bool>,
     pub messages: BTreeMap<Key, Message>,
     pub policies: BTreeMap<u64, Policy>,
@@ -138,7 +139,7 @@ impl Policy {
 }
 
 impl Model {
-    /// By USING, and for UPDATE and DELETE by the SELECT policies too.
+    /// Returns whether the row satisfies USING. UPDATE and DELETE must also satisfy the SELECT policies.
     pub fn may_touch(&self, user: &'static str, command: Command, message: &Message) -> bool {
         [Command::Select, command]
             .into_iter()

@@ -1,4 +1,4 @@
-//! Two databases that differ only in rows that alice may not see answer her with the same bytes, but for seqs and times.
+//! Two databases that differ only in rows hidden from alice must send her identical bytes, apart from seqs and timings.
 
 use serde_json::{Value, json};
 
@@ -7,10 +7,10 @@ use crate::harness::{Answer, TestNode};
 use crate::text_generator::Numbers;
 use crate::ws::client::Client;
 
-/// Alice's rooms are the even ones.
+/// The number of rooms. Alice is a member of the even-numbered ones.
 const ROOMS: u64 = 6;
 
-/// `t` stands for the namespace. In hidden rows `n` may be 0, and in no others.
+/// The queries to compare. `t` is replaced with the namespace. `n` can be 0 only in hidden rows.
 const QUERIES: [&str; 22] = [
     "SELECT * FROM t.messages",
     "SELECT count(*) FROM t.messages",
@@ -81,12 +81,12 @@ async fn i16_hidden_rows_change_no_byte_of_any_answer() {
 struct Twin<'a> {
     node: &'a TestNode,
     namespace: String,
-    /// The same in both.
+    /// The generator of visible writes, seeded identically in both databases.
     visible: Numbers,
     hidden: Numbers,
-    /// Hidden writes beside each visible one.
+    /// The number of hidden writes per visible write.
     hidden_writes: u64,
-    /// Each question with its answer.
+    /// Each query with its response.
     told: Vec<(String, String)>,
 }
 
@@ -100,7 +100,7 @@ async fn answers(node: &TestNode, seed: u64, hidden_writes: u64) -> Vec<(String,
         hidden_writes,
         told: Vec::new(),
     };
-    // With the second policy no key finds all of her rows.
+    // With the second policy, no key range covers all of her rows.
     let scanned = "CREATE POLICY even ON t.messages USING (room_id % 2 = 0)";
     twin.as_root(&format!(
         "CREATE NAMESPACE {};
@@ -118,7 +118,7 @@ async fn answers(node: &TestNode, seed: u64, hidden_writes: u64) -> Vec<(String,
     .await;
     twin.write(10).await;
     if hidden_writes > 1 {
-        // More than a batch, between her rows.
+        // More than one batch of hidden rows, between her rows.
         let many = "SELECT 5, 100 + value, value % 90, 'secret' FROM generate_series(1, 10000)";
         twin.as_root(&format!("INSERT INTO t.messages {many}"))
             .await;
@@ -197,7 +197,7 @@ impl Twin<'_> {
         ));
     }
 
-    /// Loads, changes, and a resume.
+    /// Records the initial snapshots, the changes and a resume of each live query.
     async fn watch(&mut self) {
         for query in LIVE {
             let mut alice = Client::open(self.node, "alice").await;
@@ -244,7 +244,7 @@ fn write(numbers: &mut Numbers, room: u64, n: u64, body: &str) -> String {
     }
 }
 
-/// Seqs and milliseconds since 1970 are the only numbers of so many digits.
+/// Removes seqs and millisecond timestamps, which are the only numbers with 13 or more digits.
 fn without_seqs(text: &str) -> String {
     let runs = text
         .as_bytes()
@@ -253,7 +253,7 @@ fn without_seqs(text: &str) -> String {
     String::from_utf8(kept.flatten().copied().collect()).unwrap()
 }
 
-/// Without the metrics that are times.
+/// Removes the timing metrics from a plan.
 fn without_times(plan: &str) -> String {
     let is_time = |part: &&str| part.contains("elapsed") || part.contains("time");
     plan.split([',', ']'])

@@ -1,5 +1,7 @@
-//! Random policies, memberships, writes, live queries and reconnects. Every write ends as the model says, and at each quiet
-//! point the live rows of every user are those of a SELECT and of the model.
+//! Runs random policies, memberships, writes, live queries and reconnects against the reference model.
+//!
+//! Every write must have the outcome that the model predicts. At each quiescent point, every user's live rows must
+//! equal both a SELECT and the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +52,7 @@ async fn i16_live_rows_and_queries_are_those_of_a_naive_model() {
     node.stop().await;
 }
 
-/// What follows the table in a query.
+/// The clauses that follow the table name in a query.
 #[derive(Clone, Copy, Debug)]
 enum Query {
     All,
@@ -91,7 +93,7 @@ impl Query {
     }
 }
 
-/// One subscription as its client has it.
+/// The client-side state of one subscription.
 struct Watched {
     query: Query,
     rows: BTreeMap<Key, Value>,
@@ -99,12 +101,13 @@ struct Watched {
     is_loading: bool,
 }
 
-/// A user's client.
+/// One user's client and subscriptions.
 struct Watcher {
     user: &'static str,
     socket: Option<Client>,
     watched: Vec<Watched>,
-    /// The keys that the user could see at any time since the last quiet point but one, and since the last one.
+    /// The keys that the user was allowed to see at any time since the second-to-last quiescent point, and since the
+    /// last one.
     allowed: [BTreeSet<Key>; 2],
 }
 
@@ -131,7 +134,7 @@ impl Watcher {
         self.socket = Some(socket);
     }
 
-    /// Takes the next message, and gives the number of a beat if it is one.
+    /// Handles the next message. If it is a beat (a marker write), returns its number.
     async fn hear(&mut self) -> Option<u64> {
         let socket = self.socket.as_mut().unwrap();
         let message = socket.next().await;
@@ -183,7 +186,7 @@ struct Case<'a> {
     numbers: Numbers,
     model: Model,
     watchers: Vec<Watcher>,
-    /// Of policies and beats.
+    /// The counter that numbers policies and beats.
     counter: u64,
 }
 
@@ -240,7 +243,7 @@ impl<'a> Case<'a> {
         case
     }
 
-    /// Says what has happened.
+    /// Performs one random step and returns its description.
     async fn step(&mut self) -> &'static str {
         let who = self.numbers.below(USERS.len() as u64) as usize;
         match self.numbers.below(40) {
@@ -376,7 +379,7 @@ impl<'a> Case<'a> {
         if rows > 0 { "written" } else { "passed over" }
     }
 
-    /// A quiet point. Gives how many rows the users have.
+    /// Reaches a quiescent point and checks all rows. Returns the number of rows that the users have.
     async fn settle(&mut self) -> usize {
         self.note_rights();
         for watcher in self
@@ -409,7 +412,7 @@ impl<'a> Case<'a> {
                     Vec::from_iter(expected.values().cloned()),
                     "{query:?}"
                 );
-                // Rows that never become right end the wait for a message.
+                // If the rows never converge, waiting for the next message times out.
                 while watcher.watched[at].is_loading || watcher.watched[at].rows != expected {
                     watcher.hear().await;
                 }
@@ -432,7 +435,7 @@ fn insert(message: &Message) -> String {
     )
 }
 
-/// `on_conflict` is the `n` that DO UPDATE sets.
+/// Applies an INSERT to the model. `on_conflict` is the `n` that DO UPDATE sets.
 fn inserted(
     model: &mut Model,
     user: &'static str,
@@ -454,7 +457,7 @@ fn inserted(
     }
 }
 
-/// UPDATE of `n`, or DELETE without one.
+/// Applies an UPDATE of `n` to the model, or a DELETE if `n` is `None`.
 fn changed(
     model: &mut Model,
     user: &'static str,

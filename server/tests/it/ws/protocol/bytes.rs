@@ -1,4 +1,4 @@
-//! BYTES as base64, over HTTP and WebSocket, for the clients that request it and for no others.
+//! BYTES as base64, over HTTP and WebSocket. Only clients that request it receive it.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Changes: one message for each changed row, in the order of the commits.
+//! Changes: one message per changed row, in commit order.
 
 use serde_json::{Value, json};
 
@@ -117,7 +117,7 @@ async fn i6_every_row_of_a_statement_comes_once_and_in_order() {
     node.stop().await;
 }
 
-/// Without the feature there is nothing that old clients do not know.
+/// Without the feature, a change has no field that old clients do not know.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_without_features_get_no_new_fields() {
     let node = board().await;
@@ -283,7 +283,7 @@ async fn i6_concurrent_writers_are_seen_in_commit_order() {
     node.stop().await;
 }
 
-/// A slow reader loses nothing: what its queue cannot hold comes in its latest state (I7).
+/// A slow subscriber loses nothing. Rows that overflow its queue are sent in their latest state (I7).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i7_who_does_not_read_gets_the_latest_state_and_delays_nobody() {
     let node = prepared(&[BOARD]).await;
@@ -291,7 +291,7 @@ async fn i7_who_does_not_read_gets_the_latest_state_and_delays_nobody() {
     let load = slow.subscribe("s", ALL).await;
     let mut view = View::new("s", &load);
     post(&node, 1..=200).await;
-    // 40 MB of changes: more than sockets and queues hold.
+    // 40 MB of changes, which is more than the socket buffers and queues hold.
     for round in 0..100 {
         root(
             &node,
@@ -347,7 +347,7 @@ async fn writes_of_a_service_as_a_user_reach_that_user() {
     node.stop().await;
 }
 
-/// Through the socket that subscribes, too.
+/// This includes writes made over the subscribing socket itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_hears_of_its_own_writes() {
     let node: TestNode = board().await;

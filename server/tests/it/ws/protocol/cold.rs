@@ -1,4 +1,4 @@
-//! Subscribers of rows that lie in segments.
+//! Subscriptions to rows in the cold tier.
 
 use serde_json::json;
 

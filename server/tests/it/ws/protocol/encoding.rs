@@ -1,4 +1,4 @@
-//! Forms of messages: JSON, MessagePack, gzip.
+//! Message encodings: JSON, MessagePack and gzip.
 
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
@@ -6,14 +6,14 @@ use tokio_tungstenite::tungstenite::Message;
 use super::{board, post, root};
 use crate::ws::client::{Carrier, Client, Ending, Serialization};
 
-/// Below this, compression does not pay.
+/// The smallest message that the server compresses.
 const GZIP_BYTES_MIN: usize = 512;
 
 fn protocol(serialization: &str, compression: &str) -> Value {
     json!({"serialization": serialization, "compression": compression, "features": ["pong", "seq", "resync"]})
 }
 
-/// Everything that the server says is the same in all forms.
+/// Every server message has the same content in all encodings.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_forms_say_the_same() {
     let node = board().await;
@@ -80,7 +80,7 @@ async fn changes_are_the_same_in_all_forms() {
     node.stop().await;
 }
 
-/// Compressed are frames that gain by it, and no others.
+/// Only frames that shrink are compressed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_frames_are_compressed_if_that_was_asked_for() {
     let node = board().await;
@@ -174,8 +174,8 @@ async fn what_is_no_message_ends_the_socket() {
     node.stop().await;
 }
 
-/// JSON and MessagePack that are well formed and no message: refused by name; whether the socket goes on is the
-/// server's choice.
+/// Well-formed JSON or MessagePack that is not a protocol message gets an error. The server may or may not close the
+/// socket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_another_message_is_refused_by_name() {
     let node = board().await;

@@ -1,4 +1,4 @@
-//! WHERE: rows enter and leave.
+//! WHERE clauses: rows enter and leave the result.
 
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ async fn rows_that_enter_or_leave_come_as_inserts_and_deletes() {
     node.stop().await;
 }
 
-/// A delete that is none for others holds the seq of the change that made it.
+/// When a row leaves the filter, its delete carries the seq of the update that caused it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_that_leaves_has_the_seq_of_its_leaving() {
     let node = board().await;
@@ -73,7 +73,7 @@ async fn a_row_that_leaves_has_the_seq_of_its_leaving() {
     node.stop().await;
 }
 
-/// Filters that the server takes give what a SELECT with the same filter gives.
+/// Supported filters. Each must return the same rows as a SELECT with that filter.
 const FILTERS: &[&str] = &[
     "id = 3",
     "id IN (1, 5, 9)",
@@ -103,7 +103,7 @@ const FILTERS: &[&str] = &[
     "1 = 1",
 ];
 
-/// I6, by random writes: a subscription shows what its SELECT shows.
+/// Checks I6 with random writes: a subscription always matches its SELECT.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_filtered_rows_are_those_of_a_select_after_any_changes() {
     let node = board().await;

@@ -1,4 +1,4 @@
-//! What comes before the changes: acknowledgement and batches.
+//! The acknowledgement and the batches of the initial snapshot, which precede the changes.
 
 use serde_json::{Value, json};
 
@@ -155,7 +155,7 @@ async fn a_batch_that_the_rows_fill_exactly_is_the_last() {
     node.stop().await;
 }
 
-/// A row of everything that a cell can be is the same as over HTTP.
+/// A row with every data type is encoded exactly as it is over HTTP.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cells_are_those_of_a_select() {
     let node = prepared(&[
@@ -292,7 +292,7 @@ async fn no_rows_come_if_that_is_asked_for() {
     node.stop().await;
 }
 
-/// Which rows come without options depends on what the client asked for when it authenticated.
+/// Without `options`, the initial rows depend on the protocol that the client negotiated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn absent_options_mean_what_the_generation_of_the_client_means() {
     let node = board().await;
@@ -327,7 +327,7 @@ async fn absent_options_mean_what_the_generation_of_the_client_means() {
     node.stop().await;
 }
 
-/// I6: rows are those of one moment, and everything after it follows, once and in order.
+/// I6: the rows are a consistent snapshot, and every later change follows once and in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_changes_during_the_load_come_after_the_last_batch() {
     let node = board().await;
@@ -406,7 +406,7 @@ async fn i6_rows_and_changes_meet_without_gap_while_others_write() {
     node.stop().await;
 }
 
-/// A client that does not go on with its load does not hold the past: it gets the latest state instead.
+/// A client that stalls its initial snapshot does not pin old row versions. It gets the latest state instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i7_a_load_that_is_not_gone_on_with_becomes_a_resume() {
     use std::time::{Duration, Instant};
@@ -522,7 +522,7 @@ async fn an_id_in_use_is_replaced() {
     let change = client.next_typed("s", "change").await;
     assert_eq!(change["rows"][0]["id"], "3", "the new one speaks, alone");
     client.assert_quiet().await;
-    // In the middle of a load, too.
+    // This also works in the middle of an initial snapshot.
     client.request("s", ALL, json!({"batch_size": 1})).await;
     client.next_typed("s", "subscription_ack").await;
     client.next_typed("s", "initial_data_batch").await;

@@ -1,4 +1,4 @@
-//! Who is at the other end: in band or with the upgrade.
+//! Socket authentication, by message or on the upgrade request.
 
 use std::time::{Duration, Instant};
 
@@ -114,7 +114,7 @@ async fn a_token_on_the_upgrade_is_answered_unasked() {
     node.stop().await;
 }
 
-/// One cause, as bytes: it does not say whether the account exists.
+/// The response is identical for every cause, so it does not reveal whether the account exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_credentials_end_the_socket() {
     let node = TestNode::start().await;
@@ -164,7 +164,7 @@ async fn refresh_token(node: &TestNode) -> (String, String) {
     (text("access_token"), text("refresh_token"))
 }
 
-/// Either before the upgrade, as HTTP has it, or after it, as the protocol has it.
+/// The rejection is either an HTTP error before the upgrade or an `auth_error` after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_token_on_the_upgrade_is_refused() {
     let node = TestNode::start().await;
@@ -193,7 +193,7 @@ async fn who_says_nothing_is_not_waited_for() {
     node.stop().await;
 }
 
-/// Frames that say nothing do not buy time.
+/// Control frames do not extend the authentication timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pings_are_no_authentication() {
     let node = TestNode::start_with(&[("KALAMDB_WEBSOCKET_AUTH_TIMEOUT_MS", "200")]).await;
@@ -261,7 +261,7 @@ async fn strangers_have_sixteen_kilobytes() {
     socket.send_frame(&message(16_384)).await;
     let answer = socket.next().await.message().unwrap();
     assert_eq!(answer["type"], "auth_success", "as large as allowed");
-    // Who is known may send more.
+    // An authenticated client may send more.
     let mut text = r#"{"type":"ping"}"#.to_owned();
     text.push_str(&" ".repeat(500_000));
     socket.send_frame(&Frame::new(TEXT, text)).await;

@@ -1,4 +1,4 @@
-//! Limits of a socket, and peers that go silent.
+//! Per-socket limits, and the detection of unresponsive clients.
 
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ async fn check_subscriptions_max(node: &TestNode, max: usize) {
     client.subscribe("one more", ALL).await;
     client.request("1", ALL, json!({})).await;
     assert_eq!(client.code_of("1").await, "SUBSCRIPTION_LIMIT_EXCEEDED");
-    // The limit is the socket's, and the others go on.
+    // The limit applies per socket, and the existing subscriptions continue.
     let mut other = Client::open(node, "root").await;
     other.subscribe("1", ALL).await;
     post(node, [1]).await;
@@ -52,7 +52,7 @@ async fn the_number_of_subscriptions_is_a_setting() {
     node.stop().await;
 }
 
-/// Only what a load holds is refused: a refused subscription leaves room for another.
+/// A rejected subscription frees its slot for another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refused_subscriptions_do_not_count() {
     let settings = [("KALAMDB_WEBSOCKET_SUBSCRIPTIONS_MAX", "2")];
@@ -95,7 +95,7 @@ async fn who_sends_too_many_messages_is_told() {
     node.stop().await;
 }
 
-/// What has an id is refused by it, and nothing else on the socket is disturbed.
+/// A message that has an id is rejected under that id, and the rest of the socket is unaffected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_too_many_is_refused_by_its_own_id() {
     let settings = [
@@ -150,7 +150,7 @@ async fn messages_are_not_counted_on_a_loopback_address() {
     node.stop().await;
 }
 
-/// A text frame of 1 MB is a statement like others; what its SQL may be is the statement's limit.
+/// A 1 MB text frame is handled like any other. The size of its SQL is subject to the statement limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_subscription_is_answered() {
     let node = board().await;
@@ -169,10 +169,10 @@ async fn a_large_subscription_is_answered() {
     node.stop().await;
 }
 
-/// A socket is a connection until it ends.
+/// A socket counts as a connection until it closes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sockets_take_up_connections() {
-    // What the test's HTTP client leaves open is closed when it is idle, so that the sockets get both places.
+    // A short idle timeout closes the HTTP client's leftover connection, so that the sockets get both slots.
     let settings = [
         ("KALAMDB_SERVER_CONNECTIONS_MAX", "2"),
         ("KALAMDB_SERVER_HEADER_TIMEOUT_MS", "500"),
@@ -180,7 +180,7 @@ async fn sockets_take_up_connections() {
     let node = TestNode::start_with(&settings).await;
     let token = node.token("root").await;
     let first = authenticated_by(&node, &token).await;
-    // Beside it that of the question itself.
+    // The count includes the connection that requests the metric.
     for (name, wanted) in [("kalamdb_connections", 2.0), ("kalamdb_sockets", 1.0)] {
         wait_for_metric(&node, name, |value| value == wanted).await;
     }
@@ -232,13 +232,13 @@ async fn a_peer_that_does_not_answer_is_closed() {
     node.stop().await;
 }
 
-/// While the server cannot send, it does not read: what the peer says meanwhile is no sign of its death.
+/// While the server cannot send, it does not read either, so the lack of input does not mean that the peer is dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     use std::time::{Duration, Instant};
-    // 20 MB: more than the system keeps for a socket.
+    // 20 MB, which is more than the OS socket buffers hold.
     const ANSWERS: usize = 400;
-    // Longer than a peer may owe an answer to a ping, which is long enough for a slow machine to answer the later ones.
+    // Longer than the ping timeout, which in turn is long enough for a slow machine to respond to the later pings.
     const SILENCE: Duration = Duration::from_secs(4);
     let settings = [
         ("KALAMDB_WEBSOCKET_PING_AFTER_MS", "50"),
@@ -268,12 +268,12 @@ async fn i7_a_peer_that_does_not_read_for_a_while_is_not_closed() {
     node.stop().await;
 }
 
-/// A pong, a ping, a part of a message: each shows that the peer is there.
+/// A pong, a ping and a message fragment each show that the peer is alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_frame_counts_as_life() {
     let settings = [
         ("KALAMDB_WEBSOCKET_PING_AFTER_MS", "20"),
-        // So long that a slow machine does not look like a dead peer.
+        // Long enough that a slow machine does not look like a dead peer.
         ("KALAMDB_WEBSOCKET_PING_TIMEOUT_MS", "20000"),
     ];
     let node = TestNode::start_with(&settings).await;
@@ -309,7 +309,7 @@ async fn any_frame_counts_as_life() {
     node.stop().await;
 }
 
-/// A client of the ordinary kind, whose library answers pings.
+/// An ordinary client, whose library responds to pings automatically.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_client_that_answers_pings_hears_changes() {
     let settings = [
@@ -330,7 +330,7 @@ async fn a_silent_client_that_answers_pings_hears_changes() {
     node.stop().await;
 }
 
-/// The answers of a client that reads none are memory of the server, of which there is a limit. Others go on.
+/// Responses that a client does not read use server memory, which is bounded. Other clients keep working.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_that_nobody_reads_are_bounded() {
     const LARGE: &str = "SELECT repeat('x', 1000000)";

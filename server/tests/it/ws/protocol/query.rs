@@ -1,4 +1,4 @@
-//! Statements over the open socket: the HTTP envelope with an id.
+//! SQL over the socket, whose result is the HTTP envelope plus an id.
 
 use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
@@ -7,7 +7,7 @@ use super::{BOARD, NOTES, board, ids, keys, post, prepared, selected};
 use crate::ws::client::{Client, is_type};
 use crate::ws::wait_for_metric;
 
-/// What differs each time.
+/// Zeroes `took`, which differs on every request.
 fn without_took(mut answer: Value) -> Value {
     assert!(answer["took"].is_number(), "{answer}");
     answer["took"] = json!(0);
@@ -72,7 +72,7 @@ async fn an_answer_has_the_fields_of_the_envelope() {
     node.stop().await;
 }
 
-/// What was written is more than the message says.
+/// The number as written has more digits than the parsed message keeps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decimal_is_no_number_that_json_has_rounded() {
     let table =
@@ -126,7 +126,7 @@ async fn each_of_many_statements_is_answered_once() {
     node.stop().await;
 }
 
-/// A statement that takes long does not hold up the others, nor changes.
+/// A slow statement blocks neither other statements nor changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_statement_holds_up_nothing_else() {
     let settings = [("KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS", "3600000")];
@@ -144,7 +144,7 @@ async fn a_long_statement_holds_up_nothing_else() {
     client.ping().await;
     let answer = client.query("SELECT count(*) FROM app.board").await;
     assert_eq!(answer["results"][0]["rows"], json!([["1"]]));
-    // Who goes away takes the statement along, or the server would not stop.
+    // The disconnect must cancel the statement, or the server would not shut down.
     drop(client);
     wait_for_metric(&node, "kalamdb_sql_running", |running| running == 0.0).await;
     node.stop().await;
@@ -186,7 +186,7 @@ async fn statements_have_the_rights_of_the_socket() {
     node.stop().await;
 }
 
-/// Larger than what a client may send.
+/// The result is larger than the limit for client messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_answers_come_whole() {
     let node = board().await;

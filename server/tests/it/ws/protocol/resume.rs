@@ -1,4 +1,4 @@
-//! Going on from a seq: each key that changed since, once, in its latest state.
+//! Resuming from a seq sends each key that has changed since then once, in its latest state.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::ws::live_rows::View;
 
 const ALL: &str = "SELECT * FROM app.board";
 
-/// Ids 1 to 5, and the seq at which a client saw them.
+/// Starts a server with the ids 1 to 5, and returns the seq at which a client saw them.
 async fn seen() -> (TestNode, u64) {
     let node = board().await;
     post(&node, 1..=5).await;
@@ -25,7 +25,7 @@ async fn resumed(node: &TestNode, sql: &str, options: Value) -> Load {
     load
 }
 
-/// Keys of the deletes in a resume.
+/// Returns the keys of the deletes in a resume.
 fn deleted(load: &Load) -> Vec<Value> {
     load.changes
         .iter()
@@ -72,7 +72,7 @@ async fn i6_each_changed_key_comes_once_in_its_latest_state() {
         let seqs: Vec<u64> = load.rows.iter().map(seq).collect();
         assert!(seqs.iter().all(|seq| *seq > from), "{options}");
         let mut gone = deleted(&load);
-        // Whether a key that came and went within the gap is told is not said.
+        // It is unspecified whether a key that was inserted and deleted within the gap is reported.
         gone.retain(|id| id != "7");
         assert_eq!(gone, ids([1]), "{options}");
         for change in &load.changes {
@@ -176,7 +176,7 @@ async fn changes_follow_a_resume() {
     node.stop().await;
 }
 
-/// A restart keeps every seq.
+/// Every seq stays valid across a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_a_resume_outlives_a_restart() {
     let (node, from) = seen().await;
@@ -189,7 +189,7 @@ async fn i6_a_resume_outlives_a_restart() {
     node.stop().await;
 }
 
-/// A window is loaded anew: what was in it may have left it for reasons outside of it.
+/// A LIMIT window is reloaded, because changes to rows outside of it may have pushed rows out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_window_is_not_gone_on_with() {
     let (node, from) = seen().await;

@@ -1,11 +1,11 @@
-//! What can be subscribed to, and what is refused with a code that says why.
+//! The SQL that subscriptions support, and the error codes for the SQL that they do not.
 
 use serde_json::{Value, json};
 
 use super::{BOARD, NOTES, TYPING, board, ids, keys, post, prepared, root};
 use crate::ws::client::Client;
 
-/// Statements that no subscription can keep exactly.
+/// Statements that a subscription cannot maintain exactly.
 const NOT_LIVE: &[&str] = &[
     "SELECT * FROM app.board b JOIN app.notes n ON b.id = n.id",
     "SELECT * FROM app.board, app.notes",
@@ -39,7 +39,7 @@ const NOT_LIVE: &[&str] = &[
     "EXECUTE AS USER 'alice' (SELECT * FROM app.board)",
 ];
 
-/// Text that is no statement.
+/// Strings that are not statements.
 const NO_SQL: &[&str] = &[
     "",
     " ",
@@ -88,7 +88,7 @@ async fn what_cannot_be_kept_live_is_refused_and_the_socket_goes_on() {
     node.stop().await;
 }
 
-/// Never ignored: what cannot be evaluated is named.
+/// An unsupported clause is named in the error, and is never ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refusal_names_what_it_is_about() {
     let node = prepared(&[BOARD, NOTES]).await;
@@ -175,7 +175,7 @@ async fn system_tables_are_live_for_administrators_and_hidden_from_others() {
     node.stop().await;
 }
 
-/// Text that differs in what does not matter.
+/// The statements differ only in insignificant ways.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_are_found_however_they_are_written() {
     let node = board().await;
@@ -216,7 +216,7 @@ async fn ids_of_subscriptions_are_neither_empty_nor_long() {
     node.stop().await;
 }
 
-/// What exists and may not be seen is what does not exist.
+/// A table that the caller may not see is reported like a missing one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_tables_are_not_found() {
     let node = prepared(&[

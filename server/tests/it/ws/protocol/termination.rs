@@ -1,4 +1,4 @@
-//! What ends a subscription, begins it anew, or ends the socket.
+//! The events that end a subscription, resync it or close the socket.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::ws::client::{Client, Ending, all_features};
 
 const ALL: &str = "SELECT * FROM app.board";
 
-/// Everything but `resync`.
+/// Returns a protocol without the `resync` feature.
 fn without_resync() -> Value {
     json!({"serialization": "json", "features": ["pong", "seq", "auth_expiring"]})
 }
@@ -84,7 +84,7 @@ async fn a_table_altered_during_a_load_begins_anew() {
     node.stop().await;
 }
 
-/// A column that the subscription names is gone: there is nothing to begin anew.
+/// A resync is impossible when a column that the subscription names has been dropped.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_whose_column_is_gone_ends() {
     let node = board().await;
@@ -222,7 +222,7 @@ async fn live_subscriptions_are_listed_while_they_live() {
     node.stop().await;
 }
 
-/// Accounts that change end their sockets, with features or without.
+/// Changing an account closes its sockets, whichever features they negotiated.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_account_ends_its_sockets() {
     let node = board().await;

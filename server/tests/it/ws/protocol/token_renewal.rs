@@ -1,4 +1,4 @@
-//! Tokens end while sockets live: a warning, a new token on the same socket, or the end.
+//! Token expiry on an open socket: the warning, renewal on the same socket, and the close.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -19,7 +19,7 @@ async fn node() -> TestNode {
     prepared_with(&[("KALAMDB_JWT_SECRET", JWT_SECRET)], &[BOARD]).await
 }
 
-/// A token of the user's session with another end.
+/// Returns a token of the user's session, re-signed with a different lifetime.
 async fn token(node: &TestNode, user: &str, lifetime: Duration) -> String {
     let token = node.token(user).await;
     let payload = token.split('.').nth(1).unwrap();
@@ -49,7 +49,7 @@ async fn a_token_that_ends_within_a_minute_is_announced() {
     node.stop().await;
 }
 
-/// Where all tokens live as short, there would be no end of it.
+/// Otherwise short-lived tokens would cause an endless renewal loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_end_of_a_token_that_was_just_renewed_is_not_announced_at_once() {
     let node = node().await;
@@ -112,7 +112,7 @@ async fn a_new_token_keeps_the_socket_and_its_subscriptions() {
     node.stop().await;
 }
 
-/// Who cannot hear the warning stays while the account is as it was.
+/// A client without `auth_expiring` stays connected for as long as its account is unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_cannot_renew_outlive_their_token() {
     let node = node().await;
@@ -157,7 +157,7 @@ async fn a_renewal_with_a_bad_token_ends_the_socket() {
     node.stop().await;
 }
 
-/// A renewal does not change how the two talk.
+/// A renewal does not change the negotiated protocol.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewal_keeps_the_protocol() {
     let node = node().await;

@@ -1,4 +1,4 @@
-//! The upgrade: which pages of browsers may ask for it, and what is no upgrade.
+//! The upgrade request: the allowed origins, and requests that are not valid upgrades.
 
 use crate::harness::TestNode;
 use crate::ws::raw_client::{RawSocket, Refused};
@@ -77,7 +77,7 @@ async fn named_pages_and_its_own_may_upgrade_on_other_addresses() {
     node.stop().await;
 }
 
-/// A stranger's page learns nothing, not even with a good token.
+/// A disallowed origin gets the same response for a valid and an invalid token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_origin_is_looked_at_before_the_token() {
     let node = TestNode::start().await;

@@ -1,4 +1,4 @@
-//! LIMIT: a window that the server keeps full.
+//! LIMIT subscriptions, whose window the server keeps filled.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::ws::live_rows::View;
 
 const TOP: &str = "SELECT * FROM app.board ORDER BY n DESC LIMIT 3";
 
-/// Type, id and reason of each change.
+/// Returns the type, id and reason of each change.
 fn said(changes: &[Value]) -> Vec<Value> {
     changes
         .iter()
@@ -101,7 +101,7 @@ async fn a_row_that_goes_makes_room_for_the_next() {
         json!(["insert", "1", "entered_window"]),
     ];
     assert_eq!(changes, expected);
-    // With fewer rows than the window holds, one that comes in while two go goes with them.
+    // The window is no longer full here, so the changes of these two statements may be combined. Check only the result.
     root(&node, "DELETE FROM app.board WHERE id IN (4, 1)").await;
     root(&node, "INSERT INTO app.board VALUES (6, 'last', 6)").await;
     let mut shown = BTreeSet::from(["1".to_owned(), "2".to_owned(), "3".to_owned()]);
@@ -130,7 +130,7 @@ const WINDOWS: &[&str] = &[
     "ORDER BY id LIMIT 0",
 ];
 
-/// I6, by random writes: the window is the one of a SELECT, with ties told apart by the key.
+/// Checks I6 with random writes: the window always matches a SELECT, with ties broken by primary key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn i6_windows_are_those_of_a_select_after_any_changes() {
     let node = board().await;
@@ -187,7 +187,7 @@ async fn loads_and_windows_read_through_an_index() {
     root(&node, "CREATE INDEX ON app.board (n)").await;
     client.assert_quiet().await;
 
-    // Whoever reads row 0 fails.
+    // Any plan that reads row 0 fails.
     let filtered = client
         .subscribe(
             "filtered",
