@@ -1,4 +1,4 @@
-//! API keys: secrets by which programs sign in as an account.
+//! API keys: long-lived secrets that let a program authenticate as an account.
 
 use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,15 @@ use serde::{Deserialize, Serialize};
 use crate::timestamp::Timestamp;
 use crate::user::UserRecord;
 
-/// What is kept of a key. The key itself is not.
+/// The stored record of an API key. It holds a hash of the key, never the key itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
-    /// Random, 64 bits, hexadecimal: the part of the key that is no secret.
+    /// The public part of the key: 64 random bits in hexadecimal.
     pub id: String,
     pub name: String,
     pub user: UserId,
-    /// The account's version when the key was made: a changed password, role or existence ends the key.
+    /// The account's version when the key was created. Changing the account's password or role, or deleting the
+    /// account, raises the version and so revokes the key.
     pub user_version: u32,
     /// SHA-256 of the whole key, hexadecimal.
     pub hash: String,
@@ -22,23 +23,23 @@ pub struct ApiKey {
     pub expires_at: Option<Timestamp>,
 }
 
-/// Whether a key signs anybody in.
+/// The state of an API key. Only an active key authenticates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApiKeyStatus {
     Active,
     Expired,
-    /// Its account has changed or is gone.
+    /// The key's account was changed or deleted. Users see this status as `ended`.
     Ended,
 }
 
 impl ApiKey {
-    /// How every key begins, and no token.
+    /// The prefix of every API key. No token starts with it.
     pub const PREFIX: &str = "kalam_";
 
-    /// Keys of a server. So few that whoever looks for a name or an account reads them all.
+    /// The maximum number of keys on a server. It is small enough that a lookup by name or account can scan all keys.
     pub const COUNT_MAX: usize = 1_000;
 
-    /// `account` is the record of its user.
+    /// Returns the key's status at `now`. `account` is the record of the key's user, if there is one.
     #[must_use]
     pub fn status(&self, account: Option<&UserRecord>, now: Timestamp) -> ApiKeyStatus {
         if account.is_none_or(|account| account.version != self.user_version) {

@@ -1,4 +1,4 @@
-//! Who asks, and what they may do.
+//! The caller of a statement, and the permission checks that depend on its role.
 
 use kalam_link_core::{Role, UserId};
 
@@ -6,18 +6,18 @@ use crate::scope::Scope;
 use crate::table::{AccessLevel, TableDef, TableKind, WriteLevel};
 use crate::user::UserRecord;
 
-/// An authenticated user, as whom a statement runs.
+/// The authenticated user that a statement runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Whose rows are touched and what CURRENT_USER() gives.
+    /// The effective user. The statement is scoped to this user's rows, and CURRENT_USER() returns this name.
     pub user: UserId,
     /// The role of `user`.
     pub role: Role,
-    /// Who really asks, inside EXECUTE AS USER.
+    /// The user who sent the request, if it impersonates `user` with EXECUTE AS USER.
     pub actor: Option<UserId>,
 }
 
-/// What a caller wants to do.
+/// A class of operations that a role may be allowed to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Read,
@@ -25,18 +25,18 @@ pub enum Action {
     CreateTable(TableKind),
     /// ALTER and DROP of any table, CREATE and DROP of views.
     ChangeTable,
-    /// Namespaces, storages, users, jobs and the cluster.
+    /// Management of namespaces, storages, users, jobs and the cluster.
     Administer,
-    /// Reading topics, which hold rows of all users.
+    /// Consumption of topics, which hold rows of all users.
     Consume,
 }
 
-/// The caller may not do this.
+/// The reason why a caller may not access a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denied {
-    /// Must look as if the table did not exist.
+    /// The caller may not know that the table exists, so the error must be the same as for a missing table.
     Hidden,
-    /// The caller may know the table but not do this with it.
+    /// The caller can see the table but lacks permission for this operation.
     Forbidden,
 }
 
@@ -50,7 +50,8 @@ impl Caller {
         }
     }
 
-    /// Whether the role allows an action that is not about the rows of one table.
+    /// Returns whether the caller's role allows the action. Access to the rows of a table is checked by
+    /// [`may_read`](Self::may_read) and [`may_write`](Self::may_write).
     #[must_use]
     pub fn may(&self, action: Action) -> bool {
         match action {
@@ -60,7 +61,7 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may know that the table exists.
+    /// Returns whether the table is visible to the caller.
     #[must_use]
     pub fn sees(&self, table: &TableDef) -> bool {
         match table.kind {
@@ -73,13 +74,13 @@ impl Caller {
         }
     }
 
-    /// Whether the table's policies decide which rows of its slice the caller reads and writes (I16).
+    /// Returns whether row-level security applies to the caller's reads and writes of this table (I16).
     #[must_use]
     pub fn needs_permit(&self, table: &TableDef) -> bool {
         self.role == Role::User && table.policies.is_some()
     }
 
-    /// The slice of `table` that the caller reads.
+    /// Checks that the caller may read `table`, and returns the scope to read.
     pub fn may_read(&self, table: &TableDef) -> Result<Scope, Denied> {
         if self.sees(table) {
             Ok(self.scope(table))
@@ -88,10 +89,11 @@ impl Caller {
         }
     }
 
-    /// The slice of `table` that the caller writes.
+    /// Checks that the caller may write `table`, and returns the scope to write.
     pub fn may_write(&self, table: &TableDef) -> Result<Scope, Denied> {
         let scope = self.may_read(table)?;
-        // EXECUTE AS, which no plain user may run, is a service's only way into the slice of a user.
+        // A service can only write to a user's slice through EXECUTE AS, which the role `user` may not run. An
+        // impersonated write to a per-user table therefore counts as a write by a service.
         let is_service =
             self.role >= Role::Service || (self.actor.is_some() && !table.has_one_scope());
         if is_service || table.policies.is_some() || table.write_level() == WriteLevel::Public {
@@ -101,21 +103,22 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may run statements as this account, and so read its rows.
+    /// Returns whether the caller may run statements as this account, which includes reading its rows.
     #[must_use]
     pub fn may_impersonate(&self, account: &UserRecord) -> bool {
         self.may_act_as(account.role) && !self.is_denied_by(account)
     }
 
-    /// Whether `account` is another account whose setting keeps the caller out.
+    /// Returns whether `account` denies impersonation to the caller. The setting does not apply to the account itself
+    /// or to administrators.
     #[must_use]
     pub fn is_denied_by(&self, account: &UserRecord) -> bool {
         account.denies_impersonation() && account.id != self.user && !self.role.is_admin()
     }
 
-    /// Whether the caller's role is high enough to impersonate accounts of role `target`. Services impersonate users and
-    /// services, a dba these and other dbas, the system role anybody. For a given account, use
-    /// [`may_impersonate`](Self::may_impersonate).
+    /// Returns whether the caller's role may impersonate accounts that have the role `target`. A service may
+    /// impersonate users and services, a dba also other dbas, and the system role anyone. To check a specific account,
+    /// use [`may_impersonate`](Self::may_impersonate).
     #[must_use]
     pub fn may_act_as(&self, target: Role) -> bool {
         match self.role {
@@ -126,7 +129,7 @@ impl Caller {
         }
     }
 
-    /// The same request as another user.
+    /// Returns a caller that impersonates `user`, and remembers the original caller as the actor.
     #[must_use]
     pub fn acting_as(&self, user: UserId, role: Role) -> Self {
         Self {
@@ -136,7 +139,7 @@ impl Caller {
         }
     }
 
-    /// The one place where a scope is made from a caller (I8).
+    /// Returns the caller's scope in `table`. This is the only place where a scope is derived from a caller (I8).
     fn scope(&self, table: &TableDef) -> Scope {
         if table.has_one_scope() {
             Scope::Shared

@@ -1,4 +1,4 @@
-//! What a write did to one row, as subscribers learn it.
+//! Row changes, in the form in which committed writes are passed to subscribers.
 
 use std::sync::Arc;
 
@@ -8,18 +8,19 @@ use crate::row::Row;
 use crate::scope::Scope;
 use crate::table::TableDef;
 
-/// One changed row. `table` is the definition by which `old` and `new` are laid out.
+/// A change to one row. The old and new rows follow the column layout of `table`.
 #[derive(Clone, Debug)]
 pub struct Change {
     pub table: Arc<TableDef>,
     pub scope: Scope,
-    /// Position of this change in its group; for a delete, of the delete itself.
+    /// The sequence number of this change in its group. A delete has its own sequence number, distinct from the deleted
+    /// row's.
     pub seq: SeqId,
     pub kind: ChangeKind,
 }
 
 impl Change {
-    /// Memory that the change occupies, in bytes. For limits.
+    /// Returns the memory used by the change, for enforcing limits.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>()
@@ -31,7 +32,7 @@ impl Change {
     }
 }
 
-/// The three ways in which a row changes.
+/// The type of a change, with the row before and after it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ChangeKind {
     Insert { new: Row },

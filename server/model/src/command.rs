@@ -1,6 +1,6 @@
-//! The replicated vocabulary: what is ordered, and what applying it produced.
+//! Commands, which are the input of the state machine, and the results of applying them.
 //!
-//! Times, ids and defaults are fixed before a command is made, so that applying it is deterministic (I2).
+//! Timestamps, ids and defaults are evaluated before a command is created, so that applying it is deterministic (I2).
 
 use std::collections::BTreeSet;
 
@@ -24,93 +24,94 @@ use crate::topic::{Author, TopicCommand, TopicDef, TopicNumber, TopicRejection};
 use crate::user::{AuditRecord, RefreshFamily, UserRecord};
 use crate::view::ViewDef;
 
-/// What one group orders. `time` gives the sequence numbers their clock (I1).
+/// An operation that one group orders and applies atomically. `Meta` goes to the meta group, and every other variant
+/// goes to a data group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// To a data group.
+    /// Inserts, updates and deletes rows.
     Write(WriteCommand),
-    /// To a data group: the schema by which its writes are checked. Idempotent.
+    /// Stores the group's copy of a table's schema, against which writes are checked. Idempotent.
     PutSchema { table: TableDef },
-    /// To a data group: forget the schema and remove every row. Idempotent.
+    /// Removes the group's copy of the schema and all rows of the table. Idempotent.
     DropTable { table: TableNumber },
-    /// To every data group: remove what a user has, in all tables. Idempotent.
+    /// Removes a user's data from all tables. It is sent to every data group. Idempotent.
     PurgeUser { user: UserId },
-    /// To a data group: remove tombstones with a sequence number below the cut.
+    /// Removes the tombstones whose sequence number is less than `below`.
     PurgeTombstones {
         table: TableNumber,
         below: SeqId,
-        /// Those that have such tombstones: finding them is not the writer's work. Commands of the first release name
-        /// none, and remove nothing.
+        /// The scopes that have such tombstones. The proposer finds them, so that the writer thread does not have to.
+        /// Commands from the first release list no scopes and remove nothing.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         scopes: Vec<Scope>,
     },
-    /// To a data group: remove rows of a STREAM table with a sequence number below the cut, by whole time buckets.
+    /// Removes the rows of a STREAM table whose sequence number is less than `below`, in whole time buckets.
     ExpireStream { table: TableNumber, below: SeqId },
-    /// To a data group: forget the answers of requests older than this.
+    /// Deletes the stored responses of idempotent requests that are older than `before`.
     PurgeRequests { before: Timestamp },
     /// Deletes the requests in a slot that were made by or on behalf of purged users.
     PurgeRequestsOfUsers { slot: Slot, users: BTreeSet<UserId> },
-    /// To a data group: the rows that live in this range at this position, hot or cold, are to become one segment.
+    /// Starts a segment. It will contain the hot and cold rows in `seqs` that are live when this command is applied.
     BeginSegment { folder: SliceFolder, seqs: SeqRange },
-    /// To a data group: the segment that was begun takes the place of all that was in its range. `None` if no row lived
-    /// there.
+    /// Completes a pending segment, which replaces all hot rows and segments in its range. `segment` is `None` if the
+    /// range had no live rows.
     AddSegment {
         begun: Begun,
         segment: Option<Box<Segment>>,
     },
-    /// To a data group: the segment that was begun in the slice will not be added. Idempotent.
+    /// Cancels the slice's pending segment. Idempotent.
     AbandonSegment { table: TableNumber, scope: Scope },
-    /// To a data group: forget the segments of these slices of a dropped table. Idempotent.
+    /// Deletes the segment records of these slices of a dropped table. Idempotent.
     ForgetSegments {
         table: TableNumber,
         scopes: Vec<Scope>,
     },
-    /// To a data group: the indexes that writes to the table keep. The entries of all others go. Idempotent.
+    /// Sets the indexes that writes to the table maintain, and deletes the entries of all other indexes. Idempotent.
     PutIndexes {
         table: TableNumber,
         indexes: Vec<IndexDef>,
     },
-    /// To a data group: add those of the entries whose versions live, and remove the others. Idempotent.
+    /// Adds the index entries that refer to live row versions, and removes the other listed entries. Idempotent.
     SettleEntries {
         table: TableNumber,
         index: IndexNumber,
         slices: Vec<(Scope, Vec<IndexEntry>)>,
     },
-    /// To a data group: the indexes of the slice have no entry that writes up to `until` left behind.
+    /// Records that the slice's indexes no longer contain stale entries left by writes up to `until`.
     EndSweep {
         table: TableNumber,
         scope: Scope,
         until: SeqId,
     },
-    /// To a data group: about the messages and groups of a topic. Rejected as stale if the topic was dropped.
+    /// Changes the messages or consumer groups of a topic. Rejected as stale if the topic was dropped.
     Topic {
         topic: TopicNumber,
         command: TopicCommand,
     },
-    /// To the meta group.
+    /// Changes the catalog, users or settings.
     Meta(MetaCommand),
 }
 
 impl Command {
-    /// Whether the meta group orders it; the others go to data groups.
+    /// Returns whether the command goes to the meta group rather than a data group.
     #[must_use]
     pub const fn is_meta(&self) -> bool {
         matches!(self, Self::Meta(_))
     }
 
-    /// The command as a log keeps it (I11).
+    /// Encodes the command in the versioned form that a log stores (I11).
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         record::encode(self)
     }
 
-    /// The command that [`encode`](Self::encode) was given.
+    /// Decodes the output of [`encode`](Self::encode).
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         record::decode(bytes)
     }
 }
 
-/// Writes to rows: all of them happen or none (I3).
+/// A set of row writes that is applied atomically (I3). `time` supplies the clock part of their sequence numbers (I1).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WriteCommand {
     pub time: Timestamp,
@@ -119,7 +120,7 @@ pub struct WriteCommand {
 }
 
 impl WriteCommand {
-    /// The size of the encoded form or a little more, without encoding. For the limit on commands.
+    /// Estimates the encoded size, erring slightly high, without encoding. Used to enforce the limit on command size.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         const FRAME_BYTES: usize = 44;
@@ -131,7 +132,7 @@ impl WriteCommand {
         FRAME_BYTES + writes.sum::<usize>() + request
     }
 
-    /// The part of that which is there only because rows are cold.
+    /// Returns the part of the encoded size that is spent on the old rows and keys of cold row versions.
     #[must_use]
     pub fn cold_bytes(&self) -> usize {
         let mutations = self.writes.iter().flat_map(|write| &write.mutations);
@@ -139,8 +140,8 @@ impl WriteCommand {
     }
 }
 
-// Each FRAME_BYTES has the names of the fields, the marks, and numbers at their longest: what does not depend on texts
-// and rows.
+// Each FRAME_BYTES is the fixed overhead of a struct: field names, MessagePack type markers, and numbers at their
+// maximum length. It excludes strings and rows.
 
 impl TableWrite {
     fn encoded_bytes(&self) -> usize {
@@ -200,23 +201,25 @@ impl RequestRecord {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableWrite {
     pub table: TableNumber,
-    /// The schema by which the rows are laid out; another version in the group rejects the command.
+    /// The schema version that the rows follow. The command is rejected if the group has a different version.
     pub schema_version: u32,
     pub scope: Scope,
-    /// Whether cold versions come without their old rows, because those are too many. Subscribers then read on from
-    /// storage (I6). Else such a mutation is stale: its version went cold after it was read.
+    /// True if mutations of cold row versions omit the old rows, because there are too many. Subscribers then catch up
+    /// from storage (I6). If false, such a mutation without its old row is stale: the version was flushed after it was
+    /// read.
     #[serde(default)]
     pub omits_old_rows: bool,
     pub mutations: Vec<Mutation>,
-    /// Empty unless the table is a source of a topic. A write without them to a table that has become one is stale.
+    /// The users who made the mutations. Empty unless the table is a topic source. A write without authors is stale if
+    /// the table has become a topic source in the meantime.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub authors: Vec<Author>,
 }
 
-/// One change to one row.
+/// An insert, update or delete of one row.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Mutation {
-    /// Rejected if a live row has the same key. Appends in STREAM tables, whose key is not enforced.
+    /// Inserts a row. Rejected if a live row has the same key, except in STREAM tables, where keys need not be unique.
     Insert { row: Row },
     /// Replaces the version `old_seq`; the key stays the same. `old` is the whole old row if that version is cold.
     Update {
@@ -233,24 +236,25 @@ pub enum Mutation {
     },
 }
 
-/// Makes a write repeatable: a second command with the same user and id is not applied but answered with the first
-/// answer.
+/// The idempotency record of a write. A second command with the same user and request id is not applied, and gets the
+/// stored response of the first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRecord {
-    /// Where the record is kept: the slot of the write.
+    /// The slot in which the record is stored, which is the slot of the write.
     pub slot: Slot,
     pub user: UserId,
     pub id: String,
-    /// Hash of statement text, parameters and namespace: the same id with another hash is refused.
+    /// A hash of the statement text, parameters and namespace. Reusing the id with a different hash is rejected.
     pub hash: u64,
-    /// What the executor needs to answer again, in its own form.
+    /// The data that the executor needs to repeat its response, in the executor's own encoding.
     pub answer: Vec<u8>,
-    /// The users that `user` impersonated. The answer can hold their rows, so their purge deletes the record.
+    /// The users that `user` impersonated. The response can contain their rows, so purging one of them deletes the
+    /// record.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_behalf_of: Vec<UserId>,
 }
 
-/// Changes to catalog, users and settings.
+/// A change to the catalog, users or settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MetaCommand {
     CreateNamespace {
@@ -261,11 +265,11 @@ pub enum MetaCommand {
         name: Namespace,
         description: Option<String>,
     },
-    /// Rejected if the namespace has tables, views or topics left.
+    /// Rejected if the namespace still contains tables, views or topics.
     DropNamespace {
         name: Namespace,
     },
-    /// `table.number` is given out by apply; what is sent is ignored.
+    /// `apply` assigns `table.number` and ignores the value in the command.
     CreateTable {
         table: TableDef,
     },
@@ -277,11 +281,11 @@ pub enum MetaCommand {
         id: TableId,
         number: TableNumber,
     },
-    /// `index.number` is given out by apply; what is sent is ignored.
+    /// `apply` assigns `index.number` and ignores the value in the command.
     CreateIndex {
         index: IndexDef,
     },
-    /// Every row has its entry: queries may read the index.
+    /// Marks an index as ready once every row has an entry, so that queries may use it.
     FinishIndex {
         table: TableNumber,
         index: IndexNumber,
@@ -297,8 +301,8 @@ pub enum MetaCommand {
     DropView {
         id: TableId,
     },
-    /// Rejected unless the stored revision is `topic.revision - 1`, or there is none and that is 0: then apply gives out
-    /// `topic.number`.
+    /// Creates or changes a topic. Rejected unless the stored revision is `topic.revision - 1`. A missing topic counts
+    /// as revision 0, and `apply` then assigns `topic.number`.
     PutTopic {
         topic: Box<TopicDef>,
     },
@@ -306,55 +310,56 @@ pub enum MetaCommand {
         id: TableId,
         number: TopicNumber,
     },
-    /// Rejected unless the stored revision is `storage.revision - 1`, or there is none and that is 0.
+    /// Creates or changes a storage. Rejected unless the stored revision is `storage.revision - 1`. A missing storage
+    /// counts as revision 0.
     PutStorage {
         storage: Box<StorageDef>,
     },
-    /// Rejected while a table names it.
+    /// Rejected while a table uses the storage.
     DropStorage {
         id: String,
     },
-    /// Rejected if the name or the subject at a provider is taken, also by a deleted account.
+    /// Rejected if another account, even a deleted one, has the same name or the same OIDC subject.
     CreateUser {
         user: UserRecord,
     },
-    /// Rejected unless the stored revision is `user.revision - 1`, and if another account has its subject.
+    /// Rejected if the stored revision is not `user.revision - 1`, or if another account has the same OIDC subject.
     PutUser {
         user: UserRecord,
     },
-    /// Marks a deleted account as purged, which cannot be undone, and forgets its email address and how it signed in.
+    /// Marks a deleted account as purged, which cannot be undone, and erases its email address and credentials.
     /// Rejected unless the stored revision is `revision`.
     PurgeUser {
         id: UserId,
         revision: u32,
         at: Timestamp,
     },
-    /// Rejected if the name is taken, there are too many keys, or the account has another version.
+    /// Rejected if the name is taken, the limit on keys is reached, or the account's version has changed.
     CreateApiKey {
         key: ApiKey,
     },
     DropApiKey {
         id: String,
     },
-    /// When accounts were used last. Leaves their revision alone.
+    /// Records when accounts were last used. Does not change their revisions.
     PutLastSeen {
         users: Vec<(UserId, Timestamp)>,
     },
     PutRefreshFamily {
         family: RefreshFamily,
     },
-    /// Takes generation `from` to `from + 1`. Of another generation, revokes the family and is rejected. So it is if
-    /// the account has changed since the login.
+    /// Advances a refresh token family from generation `from` to `from + 1`. If the family is at another generation, or
+    /// the account has changed since the login, the family is revoked and the command is rejected.
     RotateRefresh {
         id: String,
         from: u32,
         expires_at: Timestamp,
     },
-    /// Logout. Idempotent.
+    /// Revokes a refresh token family on logout. Idempotent.
     RevokeRefresh {
         id: String,
     },
-    /// Removes those of the refresh families that ended before.
+    /// Removes those of the listed refresh token families that expired before `ended_before`.
     PurgeRefreshFamilies {
         ids: Vec<String>,
         ended_before: Timestamp,
@@ -362,11 +367,11 @@ pub enum MetaCommand {
     Audit {
         record: AuditRecord,
     },
-    /// Removes audit records older than this.
+    /// Removes the audit records that are older than `before`.
     PurgeAudit {
         before: Timestamp,
     },
-    /// After a restart, snowflake ids continue after this time.
+    /// Persists a time after which snowflake ids continue following a restart.
     RaiseSnowflakeWatermark {
         until: Timestamp,
     },
@@ -374,13 +379,13 @@ pub enum MetaCommand {
         name: String,
         value: String,
     },
-    /// Replaces a query of the same name; in the history, one of the same text.
+    /// Stores a query. It replaces a saved query with the same name, or a history entry with the same text.
     SaveQuery {
         user: UserId,
         list: QueryList,
         query: SavedQuery,
     },
-    /// Removes one query, or without a name all of the list.
+    /// Removes the named query, or the whole list if `name` is `None`.
     ForgetQueries {
         user: UserId,
         list: QueryList,
@@ -388,76 +393,80 @@ pub enum MetaCommand {
     },
 }
 
-/// What applying a command produced.
+/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Applied {
     Written(WriteOutcome),
-    /// The request id was seen before: nothing was written. `answer` is what the first command carried.
+    /// The request id was seen before, so nothing was written. `answer` is the response stored by the first command.
     Replayed {
         outcome: WriteOutcome,
         answer: Vec<u8>,
     },
-    /// A table as it stands now: the answer of CREATE and ALTER.
+    /// The table's definition after CREATE or ALTER.
     Table(TableDef),
-    /// The indexes that a table has after a change of them, oldest first.
+    /// The table's indexes after one was changed, oldest first.
     Indexes {
         table: TableNumber,
         indexes: Vec<IndexDef>,
     },
-    /// A topic as it stands now.
+    /// The topic's definition after the change.
     Topic(Box<TopicDef>),
-    /// The answer of `BeginSegment`.
+    /// The result of `BeginSegment`.
     Begun(Begun),
     Done,
-    /// A removal did as much as one command may: the same command goes on with it.
+    /// A removal reached the limit of work for one command. Sending the same command again continues it.
     Unfinished,
     /// Nothing was written.
     Rejected(Rejection),
 }
 
-/// Sequence numbers of a write. They are consecutive, one for each mutation in order.
+/// The sequence numbers assigned to a write. They are consecutive, one for each mutation in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteOutcome {
-    /// Zero if nothing was to be written.
+    /// Zero if the write had no mutations.
     pub first_seq: SeqId,
     pub last_seq: SeqId,
     pub rows: u64,
 }
 
-/// Why a command was not applied.
+/// The reason why a command was not applied.
+///
+/// A `mutation` field is the index of the offending mutation, counted across all writes of the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
-    /// A live row has this key. `mutation` counts through all writes of the command.
+    /// A live row already has this primary key.
     DuplicateKey { table: TableNumber, mutation: u64 },
-    /// The key of a row is too long. `mutation` counts as above.
+    /// The primary key of a row is too long.
     KeyTooLong { table: TableNumber, mutation: u64 },
-    /// Two live rows would have the same values in a unique index. `mutation` counts as above.
+    /// Two live rows would have the same values in a unique index.
     DuplicateValues { index: String, mutation: u64 },
-    /// The indexed values of a row are too long. `mutation` counts as above.
+    /// The indexed values of a row are too long.
     ValuesTooLong { index: String, mutation: u64 },
-    /// A replaced version is no longer live (I10), or a segment does not fit among the others. Read again and retry.
+    /// The row version to be replaced is no longer live (I10), or a segment conflicts with the existing segments. The
+    /// sender should read again and retry.
     Stale,
-    /// The table has another schema version. Read the catalog again and retry.
+    /// The table's schema version has changed. The sender should read the catalog again and retry.
     SchemaChanged { table: TableNumber },
     /// The table was dropped.
     NoSuchTable { table: TableNumber },
-    /// The request id was used for another statement.
+    /// The request id was already used for a different statement.
     RequestMismatch,
-    /// A name is taken.
+    /// An object with this name already exists.
     Exists { name: String },
-    /// A named thing is missing.
+    /// No object with this name exists.
     Missing { name: String },
     /// The namespace is not empty.
     NamespaceNotEmpty { name: String },
-    /// A policy of that table needs the table, column or index as it is.
+    /// A policy on `table` depends on the table, column or index that the command would change.
     NeededByPolicy { policy: String, table: TableId },
-    /// A rule or limit of topics is in the way.
+    /// The command violates a rule or limit of topics.
     Topic(TopicRejection),
-    /// A list of queries, or that of API keys, has no room.
+    /// A list of saved queries, or the list of API keys, is full.
     ListFull,
-    /// A refresh token was used twice or its account has changed; its family is revoked.
+    /// A refresh token was used twice, or its account has changed. The token's family is now revoked.
     RefreshReused,
-    /// A row does not have the form of its table, or a key column is null: a defect of whoever made the command.
+    /// A row does not match its table's schema, or a key column is NULL. This is a bug in the code that built the
+    /// command.
     Malformed { table: TableNumber },
 }
 

@@ -1,4 +1,4 @@
-//! Groups and slots: how rows are spread over the groups that order commands.
+//! Groups and slots. Every slice hashes to a slot, and every slot belongs to the data group that orders its commands.
 
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash64;
@@ -6,20 +6,21 @@ use twox_hash::XxHash64;
 use crate::scope::Scope;
 use crate::table::TableNumber;
 
-/// Number of slots, fixed for ever: a slot is the first part of every row's key.
+/// The number of slots. It can never change, because every row's key starts with its slot.
 pub const SLOTS: u16 = 1_024;
 
-/// Part of the key space that a group owns as a whole; below [`SLOTS`].
+/// A hash partition of the key space, less than [`SLOTS`]. A slot belongs to exactly one data group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Slot(pub u16);
 
-/// What orders commands. A single node has `Meta` and one data group that owns every slot.
+/// The id of a group, which is a unit of data with its own order of commands. A single node has the meta group and one
+/// data group that owns every slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum GroupId {
-    /// Catalog, users and settings.
+    /// The group for the catalog, users and settings.
     Meta,
-    /// Rows of a contiguous range of slots.
+    /// A group for the rows in a contiguous range of slots.
     Data(u16),
 }
 
@@ -28,8 +29,8 @@ impl GroupId {
     pub const LOCAL: Self = Self::Data(0);
 }
 
-/// The slot of a slice: a hash of the user, or of the table's number for a shared slice. XXH64 with seed 0 is part of
-/// the storage format.
+/// Returns the slot of a slice: a hash of the user name, or of the table number for a shared slice. The hash function,
+/// XXH64 with seed 0, is part of the storage format.
 #[must_use]
 pub fn slot_of(table: TableNumber, scope: &Scope) -> Slot {
     let hash = match scope {

@@ -1,4 +1,5 @@
-//! Secondary indexes. They are no part of a table's schema: one that comes or goes disturbs no write and no subscriber.
+//! Secondary indexes. They are not part of a table's schema, so creating or dropping one does not interrupt writes or
+//! subscriptions.
 
 use kalam_link_core::SeqId;
 use serde::{Deserialize, Serialize};
@@ -7,40 +8,43 @@ use crate::row::RowKey;
 use crate::table::{ColumnDef, ColumnId, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 
-/// Number of an index inside the keys of its entries. It comes from the counter of tables, so no table has it.
+/// The number that identifies an index in the keys of its entries. It comes from the same counter as table numbers, so
+/// it never equals one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct IndexNumber(pub u32);
 
-/// An index of a table. Each slice has entries of its own.
+/// The definition of a secondary index. Each slice has its own entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexDef {
     pub number: IndexNumber,
     pub table: TableNumber,
-    /// No other index in the table's namespace has it.
+    /// The index name, unique in the table's namespace.
     pub name: String,
     pub columns: Vec<IndexColumn>,
-    /// No two rows of a slice have the same values, unless one of the values is NULL.
+    /// True if no two rows of a slice may have the same values. Rows with a NULL in an indexed column are exempt.
     pub is_unique: bool,
     pub state: IndexState,
     pub created_at: Timestamp,
 }
 
+/// An indexed column and its sort direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexColumn {
     pub id: ColumnId,
     pub is_descending: bool,
 }
 
+/// The build state of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IndexState {
-    /// Writes keep it, but older rows may be missing: no query reads it.
+    /// Writes maintain the index, but older rows may still be missing from it, so queries do not use it.
     Building,
-    /// Every live row has its entry (I15).
+    /// Every live row has an entry (I15).
     Ready,
 }
 
-/// Leads from indexed values to one version of a row. It counts only while that is the live version of the key.
+/// A mapping from indexed values to one version of a row. The entry is valid only while that version is live.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IndexEntry {
     pub values: IndexValues,
@@ -48,11 +52,11 @@ pub struct IndexEntry {
     pub seq: SeqId,
 }
 
-/// The indexed values of a row, encoded so that the order of the bytes is the order of the index.
+/// The indexed values of a row, encoded so that byte order equals index order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IndexValues {
     pub bytes: Vec<u8>,
-    /// Whether no other row may have them.
+    /// True if no other row may have the same values.
     pub is_exclusive: bool,
 }
 
@@ -62,7 +66,7 @@ impl IndexDef {
         self.columns.iter().any(|column| column.id == id)
     }
 
-    /// Whether both have the same table, columns, order and uniqueness.
+    /// Returns whether both indexes have the same table, columns, order and uniqueness.
     #[must_use]
     pub fn is_equivalent(&self, other: &Self) -> bool {
         self.table == other.table
@@ -70,13 +74,13 @@ impl IndexDef {
             && self.is_unique == other.is_unique
     }
 
-    /// Whether this version of the table has all of its columns.
+    /// Returns whether this version of the table has all indexed columns.
     #[must_use]
     pub fn fits(&self, table: &TableDef) -> bool {
         self.positions(table).count() == self.columns.len()
     }
 
-    /// Where its columns stand in the table.
+    /// Returns the positions of the indexed columns in the table.
     pub fn positions(&self, table: &TableDef) -> impl Iterator<Item = usize> {
         self.columns
             .iter()

@@ -1,4 +1,4 @@
-//! The nouns of the server: tables, rows, scopes, callers and the replicated commands. No I/O of any kind.
+//! The server's domain types: tables, rows, scopes, callers and replicated commands. This crate does no I/O.
 
 pub mod api_key;
 pub mod caller;

@@ -5,16 +5,16 @@ use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 
-/// Longest identifier in bytes, as in PostgreSQL.
+/// The maximum length of an identifier in bytes, the same as in PostgreSQL.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
 
 /// Namespaces that belong to the server.
 pub const RESERVED_NAMESPACES: [&str; 3] = ["system", "information_schema", "pg_catalog"];
 
-/// Namespace of names without one, unless the request says otherwise. Exists from the first start.
+/// The namespace of unqualified names, unless the request sets another. It is created on the first start.
 pub const DEFAULT_NAMESPACE: &str = "default";
 
-/// The text cannot name anything.
+/// The reason why a string is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     #[error("invalid name `{0}`: letters, digits and underscores, not beginning with a digit")]
@@ -27,7 +27,8 @@ pub enum NameError {
     ReservedNamespace(String),
 }
 
-/// Accepts `[A-Za-z_][A-Za-z0-9_]*` up to 63 bytes. Case is kept: folding unquoted names is the parser's work.
+/// Checks that `name` matches `[A-Za-z_][A-Za-z0-9_]*` and has at most 63 bytes. Case is preserved, because the parser
+/// has already folded unquoted names.
 pub fn check_identifier(name: &str) -> Result<(), NameError> {
     let mut characters = name.chars();
     let sound = characters
@@ -43,7 +44,8 @@ pub fn check_identifier(name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// [`check_identifier`], and no leading underscore: for names that a user gives to something new.
+/// Checks the name of an object that a user creates: it must pass [`check_identifier`] and not start with an
+/// underscore.
 pub fn check_new_identifier(name: &str) -> Result<(), NameError> {
     check_identifier(name)?;
     if name.starts_with('_') {
@@ -52,7 +54,7 @@ pub fn check_new_identifier(name: &str) -> Result<(), NameError> {
     Ok(())
 }
 
-/// Name of a namespace.
+/// The name of a namespace, which corresponds to a schema in PostgreSQL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Namespace(Arc<str>);
@@ -63,7 +65,7 @@ impl Namespace {
         Ok(Self(Arc::from(name)))
     }
 
-    /// For CREATE NAMESPACE: neither reserved nor beginning with an underscore.
+    /// Checks a name for CREATE NAMESPACE. It must not be reserved or start with an underscore.
     pub fn new_for_user(name: &str) -> Result<Self, NameError> {
         check_new_identifier(name)?;
         if RESERVED_NAMESPACES
@@ -86,7 +88,7 @@ impl Namespace {
         &self.0
     }
 
-    /// Belongs to the server.
+    /// Returns whether this is one of the server's own namespaces.
     #[must_use]
     pub fn is_reserved(&self) -> bool {
         RESERVED_NAMESPACES.contains(&self.as_str())
@@ -99,7 +101,7 @@ impl fmt::Display for Namespace {
     }
 }
 
-/// Full name of a table or view: `namespace.name`.
+/// The qualified name of a table, view or topic: `namespace.name`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TableId {
     pub namespace: Namespace,

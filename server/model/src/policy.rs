@@ -1,7 +1,8 @@
-//! Policies as they are stored: which rows of a table with one slice the role `user` may read and write.
+//! Row-level security policies in their stored form. They decide which rows of a shared slice the role `user` may read
+//! and write.
 //!
-//! They are part of the table's definition, so each change is a new schema version. What they mean for one user at one moment is
-//! a [`Permit`](crate::Permit).
+//! Policies are part of the table's definition, so every change creates a new schema version. Evaluating them for one
+//! user at one point in time yields a [`PolicyFilter`](crate::PolicyFilter).
 
 use serde::{Deserialize, Serialize};
 
@@ -9,19 +10,19 @@ use crate::name::TableId;
 use crate::table::{ColumnId, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 
-/// One policy of a table. Those for the same purpose are joined by OR.
+/// A row-level security policy. Policies that apply to the same operation are combined with OR.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     pub name: String,
     pub command: PolicyCommand,
-    /// Which of the stored rows count. Only a policy for INSERT has none.
+    /// The USING condition, which selects the existing rows. Only an INSERT policy has none.
     pub using: Option<Condition>,
-    /// Which rows may be written; without it those of `using`.
+    /// The WITH CHECK condition, which new rows must satisfy. Defaults to `using`.
     pub check: Option<Condition>,
     pub created_at: Timestamp,
 }
 
-/// What follows FOR.
+/// The statement type in the FOR clause of a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PolicyCommand {
     All,
@@ -31,47 +32,50 @@ pub enum PolicyCommand {
     Delete,
 }
 
-/// What a row is judged for.
+/// The operation for which a row is checked against policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Purpose {
     Read,
     Insert,
-    /// The row as it is before an UPDATE.
+    /// The existing row before an UPDATE.
     Update,
-    /// The row that an UPDATE makes.
+    /// The new row that an UPDATE produces.
     UpdateResult,
     Delete,
 }
 
-/// What follows USING or WITH CHECK: a filter and memberships, all of which must hold.
+/// The expression of a USING or WITH CHECK clause, split into a row filter and membership tests. All parts must be
+/// true.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// All of it, to be shown.
+    /// The SQL text of the whole expression, for display.
     pub sql: String,
     pub filter: Option<RowFilter>,
     pub memberships: Vec<Membership>,
 }
 
-/// An expression over one row, constants and CURRENT_USER().
+/// A boolean expression over the columns of one row, constants and CURRENT_USER().
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RowFilter {
-    /// Its columns have no table before them.
+    /// The SQL text, with unqualified column names.
     pub sql: String,
     pub columns: Vec<ColumnId>,
 }
 
-/// `column IN (query)`.
+/// A membership test of the form `column IN (query)`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     pub column: ColumnId,
     pub query: MemberQuery,
 }
 
-/// `SELECT selected FROM table WHERE user_column = CURRENT_USER() AND filter`, of a SHARED table.
+/// The subquery of a membership test: `SELECT selected FROM table WHERE user_column = CURRENT_USER() AND filter`. The
+/// table is a SHARED table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberQuery {
     pub table: TableNumber,
-    /// After `--recover` the table may be missing and its number given to another.
+    /// The table's name. The number alone is not enough: after `--recover`, the table may be missing and another table
+    /// may have its number.
     pub table_id: TableId,
     pub selected: ColumnId,
     pub user_column: ColumnId,
@@ -79,7 +83,7 @@ pub struct MemberQuery {
 }
 
 impl Policy {
-    /// The condition that the policy has for a purpose, if it is one for that.
+    /// Returns the policy's condition for `purpose`, or `None` if the policy does not apply to it.
     #[must_use]
     pub fn condition(&self, purpose: Purpose) -> Option<&Condition> {
         let (command, check) = match purpose {
@@ -104,7 +108,7 @@ impl Policy {
 }
 
 impl Condition {
-    /// Of the policy's own table.
+    /// Returns the columns of the policy's own table that the condition reads.
     pub fn columns(&self) -> impl Iterator<Item = ColumnId> {
         let listed = self.memberships.iter().map(|membership| membership.column);
         listed.chain(columns_of(self.filter.as_ref()))
@@ -116,7 +120,7 @@ impl Condition {
 }
 
 impl MemberQuery {
-    /// A change of any other column changes nobody's memberships.
+    /// Returns the columns that the query reads. Changes to other columns cannot affect memberships.
     pub fn columns(&self) -> impl Iterator<Item = ColumnId> {
         [self.selected, self.user_column]
             .into_iter()
@@ -137,18 +141,18 @@ fn columns_of(filter: Option<&RowFilter>) -> impl Iterator<Item = ColumnId> {
 }
 
 impl TableDef {
-    /// In the order in which they were made.
+    /// Returns the table's policies in creation order.
     pub fn each_policy(&self) -> impl Iterator<Item = &Policy> {
         self.policies.iter().flatten()
     }
 
-    /// A row passes if it fulfils one of them.
+    /// Returns the conditions that apply to `purpose`. A row is allowed if it satisfies any of them.
     pub fn conditions(&self, purpose: Purpose) -> impl Iterator<Item = &Condition> {
         self.each_policy()
             .filter_map(move |policy| policy.condition(purpose))
     }
 
-    /// The queries of those conditions.
+    /// Returns the membership subqueries of the conditions that apply to `purpose`.
     pub fn member_queries(&self, purpose: Purpose) -> impl Iterator<Item = &MemberQuery> {
         self.conditions(purpose).flat_map(Condition::member_queries)
     }

@@ -1,5 +1,5 @@
-//! The rows of a table that its policies allow one user for one purpose, with that user's memberships as they were at one
-//! moment (I16). Columns are positions in the table.
+//! A table's policies, evaluated for one user and one operation, with the user's memberships as of one point in time
+//! (I16). Columns are identified by their position in the table.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -8,42 +8,43 @@ use kalam_link_core::Value;
 
 use crate::restriction::{Allowed, Restriction};
 
-/// Admits the rows that fulfil one of its rules; without rules, none.
+/// The rows that policies allow one user at one point in time. A row is allowed if it satisfies any rule, so a filter
+/// without rules allows nothing.
 #[derive(Clone)]
 pub struct Permit {
     rules: Vec<Rule>,
-    /// All that the rules look at, in rising order.
+    /// The columns that the rules read, in ascending order.
     columns: Vec<usize>,
 }
 
-/// Judges a row, of which it needs only the columns of its permit.
+/// A predicate over a row. It reads only the columns of its [`PolicyFilter`].
 pub type RowTest = dyn Fn(&[Value]) -> bool + Send + Sync;
 
-/// One condition of a policy. Every part must hold.
+/// One condition of a policy, evaluated for a user. A row must satisfy all of its parts.
 #[derive(Clone, Default)]
 pub struct Rule {
-    /// The column has one of the values.
+    /// Pairs of a column and the values that it may have.
     pub lists: Vec<(usize, ValueSet)>,
     pub test: Option<Arc<RowTest>>,
-    /// What follows from `test` besides lists. Narrows what is read.
+    /// Restrictions that `test` implies in addition to `lists`. They only reduce the range to scan.
     pub bounds: Vec<Restriction>,
 }
 
-/// Values of one type without NULL, each once and in order. Cheap to clone.
+/// A sorted set of non-NULL values of one type. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ValueSet(Arc<[Value]>);
 
-/// Where a filter finds its rows among those of one rule.
+/// The restrictions that locate the rows matching both a query's filter and one policy rule.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Narrowed {
-    /// The filter's and the rule's.
+    /// The restrictions of the query's filter, combined with those of the rule.
     pub restrictions: Vec<Restriction>,
     /// The columns that the rule restricts.
     pub columns: Vec<usize>,
 }
 
 impl Permit {
-    /// `columns` are those that the rules look at.
+    /// Creates a filter. `columns` are the columns that the rules read.
     #[must_use]
     pub fn new(rules: Vec<Rule>, mut columns: Vec<usize>) -> Self {
         columns.sort_unstable();
@@ -51,32 +52,33 @@ impl Permit {
         Self { rules, columns }
     }
 
-    /// `row` has a place for each column of the table; only [`columns`](Self::columns) need their values.
+    /// Returns whether the policies allow the row. `row` has an element for each column of the table, but only those in
+    /// [`columns`](Self::columns) need real values.
     #[must_use]
     pub fn admits(&self, row: &[Value]) -> bool {
         self.rules.iter().any(|rule| rule.admits(row))
     }
 
-    /// In rising order.
+    /// Returns the columns that the rules read, in ascending order.
     #[must_use]
     pub fn columns(&self) -> &[usize] {
         &self.columns
     }
 
-    /// The rules that a row can fulfil.
+    /// Returns the rules that a row can satisfy, which excludes rules with an empty list.
     pub fn rules(&self) -> impl Iterator<Item = &Rule> {
         let has_values = |rule: &&Rule| rule.lists.iter().all(|(_, set)| !set.0.is_empty());
         self.rules.iter().filter(has_values)
     }
 
-    /// Whether a rule has a list for the column, even an empty one.
+    /// Returns whether any rule has a list of values for the column, even an empty one.
     #[must_use]
     pub fn lists(&self, column: usize) -> bool {
         let mut lists = self.rules.iter().flat_map(|rule| &rule.lists);
         lists.any(|(listed, _)| *listed == column)
     }
 
-    /// The same for a reader of rows that all have this value in the column.
+    /// Specializes the filter for a reader whose rows all have `value` in `column`.
     #[must_use]
     pub fn only(&self, column: usize, value: &Value) -> Self {
         let mut permit = self.clone();
@@ -88,14 +90,15 @@ impl Permit {
         permit
     }
 
-    /// Of two permits of the same user and policies: whether they admit the same rows.
+    /// Returns whether two filters for the same user and policies allow the same rows.
     #[must_use]
     pub fn has_same_lists(&self, other: &Self) -> bool {
         let lists = self.rules.iter().map(|rule| &rule.lists);
         lists.eq(other.rules.iter().map(|rule| &rule.lists))
     }
 
-    /// Every admitted row that passes a filter with these restrictions lies within one of the results.
+    /// Combines a query's restrictions with each rule. Every allowed row that matches the query is covered by one of
+    /// the results.
     #[must_use]
     pub fn narrow(&self, restrictions: &[Restriction]) -> Vec<Narrowed> {
         let mut found: Vec<Narrowed> = Vec::new();
@@ -108,7 +111,7 @@ impl Permit {
         found
     }
 
-    /// Memory that its lists occupy.
+    /// Returns the memory used by the value lists.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let lists = self.rules.iter().flat_map(|rule| &rule.lists);
@@ -122,7 +125,7 @@ impl Rule {
         self.lists.iter().all(is_listed) && self.test.as_ref().is_none_or(|test| test(row))
     }
 
-    /// `None` if no row fulfils both.
+    /// Combines the rule with a query's restrictions. Returns `None` if no row can satisfy both.
     fn narrow(&self, given: &[Restriction]) -> Option<Narrowed> {
         let mut restrictions = [given, &self.bounds].concat();
         for (column, set) in &self.lists {
@@ -157,7 +160,7 @@ impl Narrowed {
 }
 
 impl ValueSet {
-    /// NULL is left out: it equals nothing.
+    /// Creates a set. NULL is dropped, because it equals no value.
     #[must_use]
     pub fn new(mut values: Vec<Value>) -> Self {
         values.retain(|value| !value.is_null());
@@ -187,7 +190,7 @@ impl ValueSet {
     }
 }
 
-/// Values of different types are never equal.
+/// Orders values for a set. Values of different types are never equal.
 fn order(a: &Value, b: &Value) -> Ordering {
     a.compare(b).unwrap_or(Ordering::Less)
 }

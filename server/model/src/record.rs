@@ -1,5 +1,5 @@
-//! The form in which plain data is kept: a version byte, then MessagePack with named fields, so that fields with a
-//! default can be added without a new version. Byte strings are byte strings, not lists of numbers.
+//! The encoding of stored records: a version byte, followed by MessagePack with named fields. Named fields allow adding
+//! a field with a default without a new version. Byte strings use MessagePack's `bin` type, not arrays of numbers.
 
 use kalam_link_core::Value;
 use rmp_serde::Serializer;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 /// First byte of every record.
 const VERSION: u8 = 1;
 
-/// The bytes are no record of the expected kind.
+/// The reason why bytes cannot be decoded as the expected record.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     #[error("unknown version")]
@@ -38,9 +38,9 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
     rmp_serde::from_slice(body).map_err(RecordError::Content)
 }
 
-/// What a value adds to a record, or a little more, without encoding it.
+/// Estimates the encoded size of a value, erring slightly high, without encoding it.
 pub(crate) fn value_bytes(value: &Value) -> usize {
-    // The mark and the length of a text, a byte string or a list.
+    // The type marker and length of a string, byte string or array.
     const LENGTH_BYTES: usize = 5;
     let content = match value {
         Value::Null => return 1 + "Null".len(),
@@ -57,18 +57,18 @@ pub(crate) fn value_bytes(value: &Value) -> usize {
         Value::Decimal(_) => 35,
         Value::Text(text) | Value::Json(text) => LENGTH_BYTES + text.len(),
         Value::Bytes(bytes) => LENGTH_BYTES + bytes.len(),
-        // A list of numbers, of which each has up to two bytes.
+        // An array of numbers, each of up to two bytes.
         Value::Uuid(_) => 35,
         Value::Embedding(numbers) => LENGTH_BYTES + 5 * numbers.len(),
     };
-    // A map from the name of the type to the content.
+    // A value is encoded as a map from its type name to its content.
     let name = value
         .data_type()
         .map_or(0, |data_type| data_type.wire_name().len());
     2 + name + content
 }
 
-/// MessagePack writes a number as short as it can be.
+/// Returns the encoded size of an integer. MessagePack uses the shortest form that fits.
 const fn integer_bytes(number: i64) -> usize {
     match number {
         -32..=127 => 1,

@@ -1,6 +1,7 @@
-//! What a filter and an order say about single columns: enough to choose a key or an index, whoever has read the SQL.
+//! Per-column restrictions and sort orders extracted from a query. They are enough to choose a key or an index, and are
+//! the same whether or not the query went through the planner.
 //!
-//! Columns are positions in the table; the position after the last one is `_seq`.
+//! Columns are identified by their position in the table. The position after the last column stands for `_seq`.
 
 use std::cmp::Ordering;
 
@@ -9,17 +10,18 @@ use kalam_link_core::{DataType, SeqId, Value};
 use crate::seq_range::SeqRange;
 use crate::table::TableDef;
 
-/// Holds for every row that passes a filter. It narrows what is read and never replaces the filter.
+/// A condition on one column that every row matching a filter satisfies. It reduces the range to scan, but never
+/// replaces the filter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Restriction {
     pub column: usize,
     pub allowed: Allowed,
 }
 
-/// Values have the type of their column.
+/// The values that a [`Restriction`] allows. They have the type of the column.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Allowed {
-    /// NULL among them stands for IS NULL.
+    /// One of the listed values. A NULL in the list stands for IS NULL.
     OneOf(Vec<Value>),
     NotNull,
     Above(Value),
@@ -28,7 +30,7 @@ pub enum Allowed {
     AtMost(Value),
 }
 
-/// One column of an order.
+/// One column of a sort order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrderColumn {
     pub column: usize,
@@ -42,7 +44,7 @@ impl Allowed {
         Self::OneOf(vec![value])
     }
 
-    /// The texts that begin as a pattern of LIKE does.
+    /// Returns the range of strings that start with the literal prefix of a LIKE pattern.
     #[must_use]
     pub fn like(pattern: &str, escape: char) -> Vec<Self> {
         let beginning = pattern.split(['%', '_', escape]).next().unwrap_or_default();
@@ -59,7 +61,7 @@ impl Allowed {
 }
 
 impl Restriction {
-    /// All that `allowed` gives for the type of a column.
+    /// Builds the restrictions on `column`. `allowed` receives the column's type and returns the allowed values.
     pub fn all<A: IntoIterator<Item = Allowed>>(
         table: &TableDef,
         column: usize,
@@ -75,7 +77,8 @@ impl Restriction {
             .collect()
     }
 
-    /// What holds whichever side of an OR does: the columns whose values both sides name.
+    /// Returns the restrictions that hold for `left OR right`. Only columns for which both sides list values stay
+    /// restricted.
     #[must_use]
     pub fn either(mut left: Vec<Self>, right: &[Self]) -> Vec<Self> {
         left.retain_mut(
@@ -90,7 +93,7 @@ impl Restriction {
         left
     }
 
-    /// The shortest list of values that a column is restricted to.
+    /// Returns the shortest list of values that `column` is restricted to.
     #[must_use]
     pub fn values(all: &[Self], column: usize) -> Option<&[Value]> {
         let lists = Self::of_column(all, column).filter_map(|allowed| match allowed {
@@ -106,7 +109,7 @@ impl Restriction {
             .map(|one| &one.allowed)
     }
 
-    /// The range of `_seq` outside of which no row passes.
+    /// Returns the range of `_seq` that contains all matching rows.
     #[must_use]
     pub fn seqs(all: &[Self], table: &TableDef) -> SeqRange {
         let number = |value: &Value| match value {
@@ -125,7 +128,7 @@ impl Restriction {
                 Allowed::Below(value) => (0, number(value)? - 1),
                 Allowed::AtMost(value) => (0, number(value)?),
             };
-            // Sequence numbers are not negative: bounds below zero let all rows through or none.
+            // Sequence numbers are never negative, so a negative bound matches either all rows or none.
             Some(match u64::try_from(last) {
                 Ok(last) => SeqRange::new(SeqId(u64::try_from(first).unwrap_or(0)), SeqId(last)),
                 Err(_) => SeqRange::new(SeqId(1), SeqId::ZERO),
@@ -147,7 +150,7 @@ impl OrderColumn {
         }
     }
 
-    /// Where one row stands beside another.
+    /// Compares two rows by this column.
     #[must_use]
     pub fn compare(&self, a: &[Value], b: &[Value]) -> Ordering {
         let (a, b) = (&a[self.column], &b[self.column]);

@@ -11,7 +11,7 @@ use crate::record;
 pub struct Row(pub Vec<Value>);
 
 impl Row {
-    /// Memory that the row occupies, in bytes. For limits.
+    /// Returns the memory used by the row, for enforcing limits.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         self.0
@@ -20,7 +20,7 @@ impl Row {
             .sum()
     }
 
-    /// What the row adds to the encoded form of a command, or a little more.
+    /// Estimates the row's size in an encoded command, erring slightly high.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         const LENGTH_BYTES: usize = 3;
@@ -28,7 +28,7 @@ impl Row {
     }
 }
 
-/// The primary key of a row, encoded so that the order of the bytes is the order of the values.
+/// The primary key of a row, encoded so that byte order equals value order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RowKey(pub Vec<u8>);

@@ -1,15 +1,15 @@
-//! Texts of queries that an account keeps on the server: under a name, or as its history.
+//! Query texts that an account stores on the server, either saved under a name or as query history.
 
 use serde::{Deserialize, Serialize};
 
 use crate::timestamp::Timestamp;
 
-/// The two lists that each account has.
+/// One of the two query lists that each account has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueryList {
-    /// Refuses more when it is full.
+    /// Named queries. A full list rejects new entries.
     Saved,
-    /// Forgets its oldest entries when it is full.
+    /// Recent queries. A full list evicts its oldest entries.
     History,
 }
 
@@ -18,19 +18,19 @@ impl QueryList {
     pub const BYTES_MAX: usize = 1 << 20;
 }
 
-/// The server never parses or runs it.
+/// A stored query text. The server never parses or runs it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedQuery {
-    /// Unique in its list. Names in the history rise with time.
+    /// The name, unique in its list. History entries have names that increase with time.
     pub name: String,
     pub text: String,
-    /// A JSON array.
+    /// The query's parameters as a JSON array.
     pub parameters: Option<String>,
     pub saved_at: Timestamp,
 }
 
 impl SavedQuery {
-    /// What counts against [`QueryList::BYTES_MAX`].
+    /// Returns the size that counts towards [`QueryList::BYTES_MAX`].
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.name.len() + self.text.len() + self.parameters.as_ref().map_or(0, String::len)

@@ -1,14 +1,16 @@
-//! Which slice of a table an operation touches.
+//! Scopes, which select the slice of a table that an operation accesses.
 
 use kalam_link_core::UserId;
 use serde::{Deserialize, Serialize};
 
-/// A slice of a table. Nothing reads or writes rows for a caller without one (I8), and it is made from a caller in
-/// `Caller::scope` only. ALTER looks through the rows of all slices for values that its new form would forbid, and tells
-/// nothing but whether there is one.
+/// The owner of a slice: one user, or everyone.
+///
+/// Every read and write on behalf of a caller needs a scope (I8), and only `Caller::scope` derives one from a caller.
+/// ALTER is the exception: it searches all slices for values that the new definition would forbid, but reveals only
+/// whether such a value exists.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Scope {
-    /// The one slice of a table that everybody shares.
+    /// The single slice of a table that all users share.
     Shared,
     /// The private slice of one user.
     User(UserId),

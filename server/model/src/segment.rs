@@ -1,4 +1,4 @@
-//! Segments: the Parquet files that hold the older rows of a slice, as the database lists them (I14).
+//! The database's records of segments, the Parquet files that hold the cold rows of a slice (I14).
 
 use kalam_link_core::{SeqId, UserId, Value};
 use serde::{Deserialize, Serialize};
@@ -8,14 +8,14 @@ use crate::seq_range::SeqRange;
 use crate::table::{ColumnId, TableNumber};
 use crate::timestamp::Timestamp;
 
-/// A folder of a storage. It is kept as it was made, so a changed template concerns new files only.
+/// A directory in a storage. The path is stored as it was created, so changing a path template affects only new files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     pub storage: String,
     pub folder: String,
 }
 
-/// A folder with the one slice that may have files in it.
+/// A storage directory, together with the only slice that may have files in it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SliceFolder {
     pub table: TableNumber,
@@ -23,38 +23,40 @@ pub struct SliceFolder {
     pub place: Place,
 }
 
-/// A file of rows in seq order. It never changes.
+/// The metadata of a segment: an immutable Parquet file with rows in sequence number order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Segment {
-    /// Position of the command that began it: no name is given out twice (I1).
+    /// The sequence number of the `BeginSegment` command, which makes the name unique (I1).
     pub name: SeqId,
     pub place: Place,
-    /// Of its first and its last row.
+    /// The sequence numbers of the first and last row.
     pub seqs: SeqRange,
-    /// Dead ones included.
+    /// The number of rows, including dead ones.
     pub rows: u64,
     pub bytes: u64,
-    /// Length and CRC-32C of page index and footer, which holds the checksums of everything else.
+    /// The length of the file's tail, which is the page index and the footer. `tail_crc` is its CRC-32C. The footer
+    /// holds the checksums of the rest of the file.
     pub tail_bytes: u64,
     pub tail_crc: u32,
-    /// The file has the columns of this version, then `_seq`.
+    /// The schema version of the file's columns. `_seq` follows them as the last column.
     pub schema_version: u32,
     pub written_at: Timestamp,
-    /// In the order of the file, without `_seq`.
+    /// Column statistics in file order, without `_seq`.
     pub columns: Vec<ColumnSummary>,
 }
 
-/// What is known of a column of a segment without its file.
+/// Statistics for one column of a segment, available without opening the file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ColumnSummary {
     pub id: ColumnId,
-    /// No value lies outside of these two, which need not occur themselves. NULL where there is no such bound.
+    /// A lower bound of the values, with `max` as the upper bound. A bound need not occur in the data, and is NULL if
+    /// unknown.
     pub min: Value,
     pub max: Value,
     pub nulls: u64,
 }
 
-/// A segment whose rows are fixed and whose file is being written.
+/// A segment whose set of rows is fixed and whose file is still being written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Begun {
     pub name: SeqId,
@@ -62,15 +64,15 @@ pub struct Begun {
     pub folder: SliceFolder,
 }
 
-/// What a command leaves to the thread that works on files. Doing it twice does no harm.
+/// A file operation that a command queues for the cold tier's thread. Every task is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileWork {
-    /// Forget the table's segments, slice by slice.
+    /// Delete the table's segment records, slice by slice.
     DroppedTable(TableNumber),
-    /// Bring the table's definition into one of its manifests, for recovery.
+    /// Write the table's new definition to one of its manifests, for recovery.
     AlteredTable(TableNumber),
-    /// Make the folder's manifest and files those that the database lists.
+    /// Reconcile the directory's manifest and files with the database.
     Folder(SliceFolder),
-    /// Remove the user's replaced files without waiting for their time.
+    /// Remove the user's replaced files immediately, without the usual delay.
     PurgedUser(UserId),
 }

@@ -3,7 +3,7 @@
 use kalam_link_core::SeqId;
 use serde::{Deserialize, Serialize};
 
-/// Sequence numbers, both ends included.
+/// An inclusive range of sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeqRange {
     pub first: SeqId,
@@ -18,7 +18,7 @@ impl SeqRange {
         Self { first, last }
     }
 
-    /// The part that follows `seq`.
+    /// Returns the part of the range after `seq`.
     #[must_use]
     pub fn after(self, seq: SeqId) -> Self {
         Self::new(self.first.max(SeqId(seq.0.saturating_add(1))), self.last)
@@ -49,7 +49,7 @@ impl SeqRange {
         !self.intersection(other).is_empty()
     }
 
-    /// `count` ranges of the same width, or the range itself if it is too narrow for that.
+    /// Splits the range into `count` ranges of equal width. A range that is too narrow is returned whole.
     #[must_use]
     pub fn split(self, count: u64) -> Vec<Self> {
         let step = self.last.0.saturating_sub(self.first.0) / count;

@@ -1,10 +1,10 @@
-//! Definitions of storages: the folders and buckets that hold segments.
+//! Definitions of storages, which are the directories and object store buckets that hold segments.
 
 use serde::{Deserialize, Serialize};
 
 use crate::timestamp::Timestamp;
 
-/// What a storage is made of.
+/// The backend of a storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageKind {
     Filesystem,
@@ -13,26 +13,28 @@ pub enum StorageKind {
     Azure,
 }
 
-/// A storage that CREATE STORAGE made. `local` has no definition.
+/// The definition of a storage created with CREATE STORAGE. The built-in storage `local` has none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageDef {
     pub id: String,
     pub kind: StorageKind,
     pub name: Option<String>,
     pub description: Option<String>,
-    /// The absolute path of the folder, or the name of the bucket.
+    /// The absolute path of the directory, or the name of the bucket.
     pub base: String,
     pub config: BucketConfig,
     pub templates: Templates,
-    /// Encrypted for this id and endpoint. A bucket without them is reached with the machine's own role.
+    /// The credentials, encrypted and bound to this id and endpoint. Without them, a bucket is accessed with the
+    /// machine's own cloud role.
     pub sealed_credentials: Option<Vec<u8>>,
-    /// 1 for a new storage; rises by one with each ALTER.
+    /// Starts at 1 and increases by one with each ALTER.
     pub revision: u32,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
 }
 
-/// All that CONFIG may set. The clients of buckets know many more keys, some of which name files or programs of the server.
+/// The options that CONFIG may set. This is an allow-list: the object store clients accept many more keys, some of
+/// which refer to files or executables on the server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BucketConfig {
@@ -44,7 +46,7 @@ pub struct BucketConfig {
     pub prefix: Option<String>,
 }
 
-/// How the folder of a slice is named.
+/// The templates for the directory path of a slice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Templates {
     pub shared: String,

@@ -11,28 +11,29 @@ use crate::policy::{Policy, PolicyCommand};
 use crate::storage::StorageKind;
 use crate::timestamp::Timestamp;
 
-/// Number of a table inside all keys; never reused, also after DROP.
+/// The number that identifies a table in storage keys. It is never reused, even after DROP TABLE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TableNumber(pub u32);
 
-/// Number of a column inside its table; never reused, also after DROP COLUMN.
+/// The number that identifies a column within its table. It is never reused, even after DROP COLUMN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ColumnId(pub u32);
 
-/// Who has which rows of a table.
+/// The table type, which determines how rows are divided among users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TableKind {
     /// Each user has a private slice.
     User,
-    /// One slice for everybody.
+    /// All users share one slice.
     Shared,
-    /// Append-only events that expire; private slices unless its access level is `Public`.
+    /// Append-only events that expire. Each user has a private slice, unless the access level is `Public`.
     Stream,
 }
 
-/// Who may read a SHARED table, or whether a STREAM table is one slice for everybody.
+/// The ACCESS_LEVEL option. It controls who may read a SHARED table, and whether all users share one slice of a STREAM
+/// table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AccessLevel {
     Public,
@@ -41,7 +42,7 @@ pub enum AccessLevel {
     Restricted,
 }
 
-/// Who may write a table, of those who may read it.
+/// The WRITE_LEVEL option. It controls which of a table's readers may also write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum WriteLevel {
     #[default]
@@ -52,7 +53,7 @@ pub enum WriteLevel {
 macro_rules! spelled {
     ($type:ident { $($variant:ident = $text:literal),+ $(,)? }) => {
         impl $type {
-            /// The SQL spelling.
+            /// Returns the SQL spelling.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $text),+ }
@@ -68,7 +69,7 @@ macro_rules! spelled {
         impl FromStr for $type {
             type Err = UnknownOption;
 
-            /// Case is ignored.
+            /// Parses the SQL spelling, ignoring case.
             fn from_str(text: &str) -> Result<Self, UnknownOption> {
                 $(if text.eq_ignore_ascii_case($text) { return Ok(Self::$variant); })+
                 Err(UnknownOption { given: text.to_owned(), allowed: concat!($($text, " "),+) })
@@ -83,7 +84,7 @@ spelled!(StorageKind { Filesystem = "filesystem", S3 = "s3", Gcs = "gcs", Azure 
 spelled!(PolicyCommand { All = "ALL", Select = "SELECT", Insert = "INSERT", Update = "UPDATE", Delete = "DELETE" });
 spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
-/// The text is none of the allowed words.
+/// The error for an option value that is not one of the allowed words.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown value `{given}`: one of {allowed}")]
 pub struct UnknownOption {
@@ -91,16 +92,17 @@ pub struct UnknownOption {
     pub allowed: &'static str,
 }
 
-/// When hot rows move to cold storage: when either is reached. `rows:N`, `interval:S` or both, joined by a comma.
+/// The thresholds at which hot rows are flushed to the cold tier. Reaching either one triggers a flush. Written as
+/// `rows:N`, `interval:S`, or both separated by a comma.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlushPolicy {
-    /// Hot rows of one scope.
+    /// The number of hot rows in one slice.
     pub rows: Option<u64>,
     /// Age of the oldest hot row in seconds.
     pub interval_s: Option<u64>,
 }
 
-/// The text is no flush policy.
+/// The error for a string that is not a valid flush policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid flush policy `{0}`: rows:N, interval:SECONDS or rows:N,interval:SECONDS, each at least 1"
@@ -148,26 +150,26 @@ impl fmt::Display for FlushPolicy {
     }
 }
 
-/// What WITH (…) sets.
+/// The options in a table's WITH clause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableOptions {
     pub storage_id: String,
     pub flush_policy: Option<FlushPolicy>,
-    /// How long a delete can be seen by a client that resumes.
+    /// The time for which tombstones are kept, so that a resuming client learns of deletes.
     pub deleted_retention_hours: u32,
-    /// Life of a row of a STREAM table.
+    /// The time to live of rows in a STREAM table.
     pub ttl_seconds: Option<u32>,
-    /// Rows before it had expired when their life was made longer: they do not come back.
+    /// Rows below this sequence number had already expired when the TTL was increased. They stay expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired_below: Option<SeqId>,
     pub access_level: AccessLevel,
-    /// As it is stored; [`TableDef::write_level`] says what holds.
+    /// The stored value. Use [`TableDef::write_level`] for the effective one.
     pub write_level: WriteLevel,
-    /// Whether a statement named it. Records hold `Service` also where none did.
+    /// True if a statement set `write_level` explicitly. Otherwise the record holds the placeholder `Service`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub write_level_is_set: bool,
     pub use_user_storage: bool,
-    /// Whether a row of a STREAM table goes with the socket that inserted it.
+    /// True if a row of a STREAM table is deleted when the WebSocket that inserted it closes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes_on_disconnect: bool,
 }
@@ -196,39 +198,40 @@ impl Default for TableOptions {
     }
 }
 
-/// One column.
+/// The definition of a column.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ColumnDef {
     pub id: ColumnId,
     pub name: String,
     pub data_type: DataType,
     pub nullable: bool,
-    /// SQL text of the default, evaluated for each row that does not name the column.
+    /// The SQL text of the default, evaluated for each inserted row that omits the column.
     pub default: Option<String>,
-    /// Longest text in characters, of VARCHAR(n) and CHAR(n).
+    /// The maximum length in characters, for VARCHAR(n) and CHAR(n).
     pub max_chars: Option<u32>,
-    /// What rows written before the column existed hold: the default of ADD COLUMN, evaluated once.
+    /// The value for rows written before the column existed: the default of ADD COLUMN, evaluated once.
     pub initial: Value,
     pub comment: Option<String>,
 }
 
-/// A table, in one version of its schema.
+/// The definition of a table at one schema version.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableDef {
     pub number: TableNumber,
     pub id: TableId,
     pub kind: TableKind,
-    /// In the order of the table; a row's values stand in this order.
+    /// The columns in table order, which is also the order of a row's values.
     pub columns: Vec<ColumnDef>,
     /// Columns of the primary key in key order; empty only in STREAM tables.
     pub primary_key: Vec<ColumnId>,
     pub options: TableOptions,
-    /// From the first policy on they alone decide for the role `user`, also when none is left.
+    /// The row-level security policies. `None` until the first policy is created. From then on, policies alone decide
+    /// what the role `user` may access, even if all of them are dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policies: Option<Vec<Policy>>,
-    /// 1 for a new table; rises by one with each ALTER.
+    /// Starts at 1 and increases by one with each ALTER.
     pub schema_version: u32,
-    /// Next column number to give out.
+    /// The id for the next new column.
     pub next_column: ColumnId,
     pub comment: Option<String>,
     pub created_at: Timestamp,
@@ -236,7 +239,7 @@ pub struct TableDef {
 }
 
 impl TableDef {
-    /// Position of the column with that name, compared exactly.
+    /// Returns the position of the column with this name. The comparison is case-sensitive.
     #[must_use]
     pub fn column_index(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
@@ -247,7 +250,7 @@ impl TableDef {
         self.columns.iter().position(|column| column.id == id)
     }
 
-    /// Positions of the primary key columns, in key order.
+    /// Returns the positions of the primary key columns, in key order.
     pub fn key_indexes(&self) -> impl Iterator<Item = usize> + '_ {
         self.primary_key
             .iter()
@@ -259,7 +262,7 @@ impl TableDef {
         self.primary_key.contains(&column)
     }
 
-    /// Who writes. Unless a statement said otherwise: services a SHARED table, everybody the other kinds.
+    /// Returns the effective write level. The default is `Service` for SHARED tables and `Public` for the other types.
     #[must_use]
     pub fn write_level(&self) -> WriteLevel {
         if self.kind == TableKind::Shared || self.options.write_level_is_set {
@@ -269,7 +272,7 @@ impl TableDef {
         }
     }
 
-    /// True if all callers see the same rows.
+    /// Returns whether all callers share one slice of the table.
     #[must_use]
     pub fn has_one_scope(&self) -> bool {
         match self.kind {
@@ -280,7 +283,7 @@ impl TableDef {
     }
 }
 
-/// A namespace.
+/// The definition of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceDef {
     pub name: Namespace,

@@ -1,8 +1,9 @@
-//! Time and ids, fixed before a command is ordered so that applying it reads no clock (I2).
+//! Timestamps and snowflake ids. Both are generated before a command is ordered, so that applying it reads no clock
+//! (I2).
 
 use serde::{Deserialize, Serialize};
 
-/// Microseconds since 1970, UTC.
+/// A point in time, in microseconds since the Unix epoch.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Timestamp(pub i64);
 
 impl Timestamp {
-    /// The clock of this machine. The only place in the server that reads it for data.
+    /// Reads the system clock. All times in stored data come from this function.
     #[must_use]
     pub fn now() -> Self {
         let since = std::time::SystemTime::now()
@@ -19,19 +20,19 @@ impl Timestamp {
         Self(i64::try_from(since.as_micros()).unwrap_or(i64::MAX))
     }
 
-    /// Milliseconds since 1970; 0 for earlier times.
+    /// Returns the milliseconds since the Unix epoch, or 0 for earlier times.
     #[must_use]
     pub fn unix_ms(self) -> u64 {
         u64::try_from(self.0 / 1_000).unwrap_or(0)
     }
 
-    /// That many milliseconds later.
+    /// Adds milliseconds, saturating on overflow.
     #[must_use]
     pub fn plus_ms(self, milliseconds: u64) -> Self {
         Self(self.0.saturating_add(Self::from_unix_ms(milliseconds).0))
     }
 
-    /// That many milliseconds earlier.
+    /// Subtracts milliseconds, saturating on overflow.
     #[must_use]
     pub fn minus_ms(self, milliseconds: u64) -> Self {
         Self(self.0.saturating_sub(Self::from_unix_ms(milliseconds).0))
@@ -43,20 +44,21 @@ impl Timestamp {
     }
 }
 
-/// Milliseconds from the Unix epoch to 2024-01-01T00:00:00Z, where snowflake ids begin.
+/// The epoch of snowflake ids, 2024-01-01T00:00:00Z, in Unix milliseconds.
 pub const SNOWFLAKE_EPOCH_MS: u64 = 1_704_067_200_000;
 
-/// Generator of `SNOWFLAKE_ID()`: 41 bits of milliseconds since 2024, 10 bits of node, 12 bits of counter.
+/// The generator behind `SNOWFLAKE_ID()`. An id has 41 bits of milliseconds since 2024, 10 bits of node number and 12
+/// bits of counter.
 #[derive(Debug)]
 pub struct Snowflakes {
     node: u16,
-    /// `milliseconds << 12 | counter` of the last id; only rises, so that ids stay unique when the clock goes back.
+    /// `milliseconds << 12 | counter` of the last id. It never decreases, so ids stay unique when the clock goes back.
     last: std::sync::atomic::AtomicU64,
 }
 
 impl Snowflakes {
-    /// `node` must be below 1,024. Ids come after all that were drawn up to `drawn_until`, also if the clock has gone back
-    /// since.
+    /// Creates a generator. `node` must be less than 1,024. New ids are greater than all ids generated up to
+    /// `watermark`, even if the clock has gone back since.
     #[must_use]
     pub fn new(node: u16, drawn_until: Timestamp) -> Self {
         assert!(node < 1_024, "a node number has 10 bits");
@@ -66,20 +68,20 @@ impl Snowflakes {
         }
     }
 
-    /// The number of this server.
+    /// Returns the node number of this server.
     #[must_use]
     pub const fn node(&self) -> u16 {
         self.node
     }
 
-    /// The time of the newest id.
+    /// Returns the timestamp of the newest id.
     #[must_use]
     pub fn reached(&self) -> Timestamp {
         let last = self.last.load(std::sync::atomic::Ordering::Relaxed);
         Timestamp::from_unix_ms((last >> 12) + SNOWFLAKE_EPOCH_MS)
     }
 
-    /// The next id. More than 4,096 ids in a millisecond borrow from the next one.
+    /// Returns the next id. After 4,096 ids in one millisecond, it borrows from the next millisecond.
     pub fn next(&self, now: Timestamp) -> i64 {
         use std::sync::atomic::Ordering::Relaxed;
         let floor = first_ticket(now);
@@ -94,7 +96,7 @@ impl Snowflakes {
     }
 }
 
-/// Of a millisecond, as [`Snowflakes`] counts them.
+/// Returns the first `milliseconds << 12 | counter` value of the millisecond `at`.
 fn first_ticket(at: Timestamp) -> u64 {
     at.unix_ms().saturating_sub(SNOWFLAKE_EPOCH_MS) << 12
 }

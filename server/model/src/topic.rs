@@ -1,4 +1,4 @@
-//! Topics: which changes they keep, the messages that those become, and the commands about both.
+//! Topics: their definitions and sources, their messages, and the commands that act on them.
 
 use std::fmt;
 
@@ -10,22 +10,22 @@ use crate::name::TableId;
 use crate::table::TableNumber;
 use crate::timestamp::Timestamp;
 
-/// Number of a topic inside all keys; never reused, also after DROP.
+/// The number that identifies a topic in storage keys. It is never reused, even after DROP TOPIC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicNumber(pub u32);
 
-/// A topic.
+/// The definition of a topic: a partitioned, durable log of changes to its source tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDef {
     pub number: TopicNumber,
     pub id: TableId,
-    /// At least 1. Never changes.
+    /// The number of partitions, at least 1. It never changes.
     pub partitions: u16,
     pub retention_hours: u32,
-    /// At most one for each table and operation.
+    /// The sources, at most one for each combination of table and operation.
     pub sources: Vec<TopicSource>,
-    /// 1 for a new topic; rises with every change, so that no change overwrites another.
+    /// Starts at 1 and increases with every change, so that concurrent changes cannot overwrite each other.
     pub revision: u32,
     pub created_at: Timestamp,
 }
@@ -35,17 +35,18 @@ impl TopicDef {
     /// One week.
     pub const RETENTION_HOURS_DEFAULT: u32 = 168;
     pub const SOURCES_MAX: usize = 256;
-    /// Sources of all topics on one table: the writer goes through them for each row.
+    /// The maximum number of sources on one table, across all topics. The writer evaluates each of them for every row.
     pub const SOURCES_OF_TABLE_MAX: usize = 64;
-    /// Groups that have begun in one partition.
+    /// The maximum number of consumer groups in one partition.
     pub const GROUPS_MAX: usize = 256;
     pub const GROUP_NAME_BYTES_MAX: usize = 128;
-    /// Payload of one message: a socket carries it in one frame, escaped.
+    /// The maximum payload size of a message. The escaped payload must fit into one WebSocket frame.
     pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
-    /// Messages of one command together: they are in memory until the commit.
+    /// The maximum total size of the messages that one command produces. They are held in memory until the commit.
     pub const COMMAND_BYTES_MAX: usize = 128 << 20;
 
-    /// Where the messages of a user go. XXH64 with seed 0 is part of the storage format.
+    /// Returns the partition for a user's messages. The hash function, XXH64 with seed 0, is part of the storage
+    /// format.
     #[must_use]
     pub fn partition_of(&self, user: &UserId) -> Partition {
         let hash = XxHash64::oneshot(0, user.as_str().as_bytes()) % u64::from(self.partitions);
@@ -69,13 +70,13 @@ impl TopicDef {
         u64::from(self.retention_hours) * 3_600_000
     }
 
-    /// Messages from before this time have expired.
+    /// Returns the retention cutoff. Messages older than it have expired.
     #[must_use]
     pub fn kept_from(&self, now: Timestamp) -> Timestamp {
         now.minus_ms(self.retention_ms())
     }
 
-    /// The next revision, without the sources of a table; `None` if it has none.
+    /// Returns the next revision of the topic without the sources on `table`, or `None` if there are no such sources.
     #[must_use]
     pub fn without_table(&self, table: TableNumber) -> Option<Self> {
         let mut next = self.clone();
@@ -85,17 +86,17 @@ impl TopicDef {
     }
 }
 
-/// One operation on one table whose changes a topic keeps.
+/// A source of a topic: one operation on one table, whose changes become messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicSource {
     pub table: TableNumber,
     pub operation: Operation,
-    /// SQL text of WHERE.
+    /// The SQL text of the WHERE clause.
     pub condition: Option<String>,
     pub payload: Payload,
 }
 
-/// What was done to a row.
+/// The type of change that a source captures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     Insert,
@@ -104,7 +105,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// As consumers get it.
+    /// Returns the name that consumers receive.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -114,7 +115,7 @@ impl Operation {
         }
     }
 
-    /// The spelling that clients of the HTTP route expect.
+    /// Returns the spelling that clients of the HTTP route expect.
     #[must_use]
     pub const fn capitalised(self) -> &'static str {
         match self {
@@ -125,7 +126,7 @@ impl Operation {
     }
 }
 
-/// How much of a row its message has.
+/// The part of a row that a message contains: the PAYLOAD option of a source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
     Key,
@@ -137,7 +138,7 @@ pub enum Payload {
 impl Payload {
     pub const ALL: [Self; 3] = [Self::Key, Self::Full, Self::Diff];
 
-    /// The SQL spelling.
+    /// Returns the SQL spelling.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -148,19 +149,19 @@ impl Payload {
     }
 }
 
-/// A part of a topic with offsets of its own.
+/// A partition of a topic. Each partition has its own offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Partition {
     pub topic: TopicNumber,
     pub index: u16,
 }
 
-/// Name of a group of consumers.
+/// The name of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct GroupName(String);
 
-/// The text cannot name a group.
+/// The error for an invalid consumer group name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the name of a group has 1 to {} bytes and no control characters",
@@ -187,32 +188,33 @@ impl fmt::Display for GroupName {
     }
 }
 
-/// Distinguishes a consumer group, in one partition, from earlier groups with the same topic name and group name. It is the
-/// time at which the group started there.
+/// The time at which a consumer group joined a partition. It distinguishes the group from earlier, dropped groups with
+/// the same topic name and group name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Incarnation(pub Timestamp);
 
-/// One change as a topic keeps it.
+/// A message in a topic, which describes one row change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     pub offset: u64,
     pub at: Timestamp,
     pub user: UserId,
-    /// Full name of the table.
+    /// The qualified name of the table.
     pub table: String,
     pub operation: Operation,
     /// The primary key as a JSON object.
     pub key: Option<String>,
-    /// A JSON object.
+    /// The payload as a JSON object.
     pub payload: String,
-    /// Whether the row is in a shared slice. If not, it belongs to `user`. Messages written in format 4 do not say.
+    /// True if the row is in a shared slice, and false if it belongs to `user`. `None` for messages written in format
+    /// 4.
     #[serde(default)]
     pub is_shared: Option<bool>,
 }
 
 impl Message {
-    /// About what it takes in an answer or a batch. For limits.
+    /// Estimates the message's size in a response or a batch, for enforcing limits.
     #[must_use]
     pub fn bytes(&self) -> usize {
         const FRAME_BYTES: usize = 128;
@@ -221,23 +223,24 @@ impl Message {
     }
 }
 
-/// Who made the mutations of a write, from one of them until the next author's first.
+/// The user who made a run of mutations in a write. The run extends to the first mutation of the next author.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
-    /// Counts from 0 through the mutations of the write.
+    /// The index of the run's first mutation in the write.
     pub from: usize,
-    /// `None` when the server discards the rows of a damaged segment: they cannot be read, so there are no messages.
+    /// `None` when the server discards the rows of a corrupt segment. Those rows cannot be read, so they produce no
+    /// messages.
     pub user: Option<UserId>,
 }
 
 impl Author {
-    /// The authors of a write that has only one.
+    /// Returns the author list for a write with a single author.
     #[must_use]
     pub fn only(user: Option<UserId>) -> Vec<Self> {
         vec![Self { from: 0, user }]
     }
 
-    /// The user who made a mutation.
+    /// Returns the user who made the mutation at this index.
     #[must_use]
     pub fn of(authors: &[Self], mutation: usize) -> Option<&UserId> {
         let begun = authors.partition_point(|author| author.from <= mutation);
@@ -245,7 +248,7 @@ impl Author {
     }
 }
 
-/// Where reading begins.
+/// The position at which a new consumer group starts to consume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Start {
     /// After the newest message.
@@ -255,35 +258,35 @@ pub enum Start {
     Offset(u64),
 }
 
-/// Which messages of a partition are done.
+/// The messages of a partition that an acknowledgement covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Acknowledged {
-    /// This one and all before it.
+    /// This offset and all earlier ones.
     UpTo(u64),
     Offsets(Vec<u64>),
 }
 
-/// What the data group does with one topic.
+/// A command for one topic, applied by the data group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TopicCommand {
-    /// The definition by which writes become messages. Idempotent.
+    /// Stores the group's copy of the definition, which turns writes into messages. Idempotent.
     Define(Box<TopicDef>),
-    /// Forget the definition, the messages and the groups. Idempotent.
+    /// Deletes the definition, the messages and the consumer groups. Idempotent.
     Forget,
-    /// Remove all messages.
+    /// Deletes all messages.
     Clear,
-    /// Remove the oldest messages of each partition as far as they are from before this time.
+    /// Deletes messages from the start of each partition, up to the first that is not older than `before`.
     Expire {
         before: Timestamp,
     },
-    /// The group begins at `start` in those of the partitions where it has not begun.
+    /// Starts the consumer group at `start` in each listed partition where it has no position yet.
     Join {
         group: GroupName,
         partitions: Vec<u16>,
         start: Start,
         at: Timestamp,
     },
-    /// A group that has not begun does so at the oldest message. Idempotent.
+    /// Acknowledges messages. A consumer group without a position starts at the oldest message. Idempotent.
     Acknowledge {
         group: GroupName,
         partition: u16,
@@ -305,7 +308,7 @@ pub enum TopicCommand {
     },
 }
 
-/// Why a command was not applied, for the sake of a topic.
+/// The reason why a command violates a rule or limit of topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TopicRejection {
     #[error("offset {offset} has not been given out: the next one is {end}")]

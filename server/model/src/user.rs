@@ -1,11 +1,11 @@
-//! Accounts and what is kept about their sessions and privileged actions.
+//! User accounts, their refresh tokens and the audit log.
 
 use kalam_link_core::{Role, UserId};
 use serde::{Deserialize, Serialize};
 
 use crate::timestamp::Timestamp;
 
-/// An account.
+/// The stored record of a user account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserRecord {
     pub id: UserId,
@@ -13,17 +13,18 @@ pub struct UserRecord {
     pub email: Option<String>,
     pub authentication: Authentication,
     pub storage_id: Option<String>,
-    /// Rises when the password, role or existence changes: tokens of older versions are void.
+    /// Increases when the password or role changes, or the account is deleted or restored. Tokens issued for an older
+    /// version are revoked.
     pub version: u32,
-    /// Rises with every change, so that no change overwrites another.
+    /// Increases with every change, so that concurrent changes cannot overwrite each other.
     pub revision: u32,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
-    /// Soft delete: the account cannot sign in and its name stays taken.
+    /// The time of the soft delete. A deleted account cannot sign in, and its name stays taken.
     pub deleted_at: Option<Timestamp>,
-    /// When the rows of the deleted account were removed: it cannot be restored.
+    /// The time at which the deleted account's rows were purged. A purged account cannot be restored.
     pub purged_at: Option<Timestamp>,
-    /// Written from time to time only. Records of the first release do not have it.
+    /// The time of the last activity, updated only periodically. Records from the first release do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_seen: Option<Timestamp>,
     /// Set for service accounts only. A service account without it was created before the setting existed, and any
@@ -33,14 +34,14 @@ pub struct UserRecord {
 }
 
 impl UserRecord {
-    /// Whether this is a service account that other services must not impersonate.
+    /// Returns whether this is a service account that other services must not impersonate.
     #[must_use]
     pub fn denies_impersonation(&self) -> bool {
         self.impersonation == Some(Impersonation::Denied)
     }
 }
 
-/// Whether other services may impersonate a service account. Administrators always may.
+/// The setting that controls whether other services may impersonate a service account. Administrators always may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Impersonation {
     Allowed,
@@ -48,26 +49,26 @@ pub enum Impersonation {
 }
 
 impl Impersonation {
-    /// The setting that an account gets together with `role`, unless a clause chooses another.
+    /// Returns the default setting for an account with this role.
     #[must_use]
     pub fn default_for(role: Role) -> Option<Self> {
         (role == Role::Service).then_some(Self::Denied)
     }
 }
 
-/// How an account proves who it is.
+/// The authentication method of an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Authentication {
     /// Argon2id hash in PHC string form.
     Password { hash: String },
     OAuth {
-        /// Identity at an external provider, as the JSON that was given.
+        /// The identity at an external provider, as the JSON text from the statement.
         identity: Option<String>,
-        /// There if that names an issuer. Without it no provider signs the account in.
+        /// Present if `identity` names an issuer. Without it, the account cannot sign in through any provider.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         link: Option<ProviderLink>,
     },
-    /// Cannot sign in; used by EXECUTE AS only.
+    /// The account cannot sign in and is only used through EXECUTE AS.
     Internal,
 }
 
@@ -90,54 +91,55 @@ impl Authentication {
     }
 }
 
-/// Who an account is at an OIDC provider. No two accounts have the same issuer and subject.
+/// The identity of an account at an OIDC provider. No two accounts have the same issuer and subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderLink {
     pub issuer: String,
     pub subject: String,
-    /// When the version of the account rose last: tokens that the provider issued before are void.
+    /// The time at which the account's version last increased. Tokens that the provider issued earlier are rejected.
     pub changed_at: Option<Timestamp>,
 }
 
 impl ProviderLink {
-    /// The limit of an issuer and of a subject: the one that OpenID Connect sets for subjects.
+    /// The maximum length of an issuer or a subject. OpenID Connect sets this limit for subjects.
     pub const TEXT_BYTES_MAX: usize = 255;
 
-    /// What the account is found by.
+    /// Returns the key under which the account is looked up.
     #[must_use]
     pub fn key(&self) -> (String, String) {
         (self.issuer.clone(), self.subject.clone())
     }
 }
 
-/// The refresh tokens that descend from one login. Only the newest is valid; use of an older one revokes them all.
+/// The refresh tokens that descend from one login. Only the newest is valid, and reusing an older one revokes them all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefreshFamily {
-    /// Random, 128 bits, hexadecimal.
+    /// 128 random bits in hexadecimal.
     pub id: String,
     pub user: UserId,
-    /// The account's version at login: a changed password, role or existence ends the family.
+    /// The account's version at login. Changing the account's password or role, or deleting the account, revokes the
+    /// family.
     pub user_version: u32,
-    /// Counts refreshes: the token of this generation is the valid one.
+    /// The number of rotations so far. Only the token of this generation is valid.
     pub generation: u32,
     pub expires_at: Timestamp,
     pub revoked: bool,
 }
 
-/// One line of the audit log.
+/// An entry in the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditRecord {
     pub at: Timestamp,
     pub actor: UserId,
     pub as_user: Option<UserId>,
-    /// `EXECUTE_AS`, `CREATE_USER`, …
+    /// The action, such as `EXECUTE_AS` or `CREATE_USER`.
     pub action: String,
-    /// Name of what was touched; never a literal of a statement.
+    /// The name of the affected object. It never contains a literal from a statement.
     pub target: String,
     pub result: String,
     pub details: Option<String>,
     pub request_id: Option<String>,
-    /// The client's address. Records of the first release do not have it.
+    /// The client's IP address. Records from the first release do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
 }

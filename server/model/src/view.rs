@@ -9,15 +9,15 @@ use crate::name::TableId;
 use crate::table::{ColumnDef, TableDef, TableNumber};
 use crate::timestamp::Timestamp;
 
-/// A stored SELECT.
+/// The definition of a view: a stored SELECT.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewDef {
     pub id: TableId,
-    /// Names of the columns, if given; else those of the query.
+    /// The explicit column names. If empty, the view uses the query's column names.
     pub columns: Vec<String>,
-    /// Text of the SELECT. Names without namespace mean `id.namespace`.
+    /// The SQL text of the SELECT. Unqualified names are resolved in `id.namespace`.
     pub query: String,
-    /// One for each table that the query names. Views of formats 1 to 4 have none, and resolve columns by name.
+    /// One binding for each table in the query. Views stored in formats 1 to 4 have none, and resolve columns by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub bindings: Vec<TableBinding>,
     pub owner: UserId,

@@ -1,10 +1,11 @@
-//! Futures on threads that have no runtime.
+//! Runs futures on threads that have no async runtime.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
+/// A waker that unparks the blocked thread.
 struct Unpark(Thread);
 
 impl Wake for Unpark {
@@ -13,7 +14,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Blocks until the future is done.
+/// Blocks the current thread until the future completes.
 pub fn wait<T>(future: impl Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
@@ -25,12 +26,12 @@ pub fn wait<T>(future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Blocks until all are done; they wait for their storages at the same time.
+/// Blocks until all futures complete. They run concurrently, so their waits for storage overlap.
 pub fn wait_all<T>(futures: impl IntoIterator<Item = impl Future<Output = T>>) -> Vec<T> {
     wait(futures::future::join_all(futures))
 }
 
-/// Lets other tasks of the thread go first.
+/// Yields once, so that other tasks on this thread can run.
 pub async fn give_way() {
     let mut has_waited = false;
     let once = std::future::poll_fn(|context| {

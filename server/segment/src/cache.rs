@@ -1,4 +1,4 @@
-//! Parsed footers and blocks of files, all with their checksums compared, within one limit of bytes.
+//! A size-limited cache of parsed footers and file blocks. Only data with a verified checksum is inserted.
 
 use std::sync::Arc;
 
@@ -7,15 +7,17 @@ use kalam_model::{Segment, SeqId};
 
 use crate::footer::{BLOCK_BYTES, Footer};
 
-/// Name and checksum of the file; the number of the block, or none for the footer.
+/// The segment's name, its tail checksum, and the block number, which is `None` for the footer.
 type Key = (SeqId, u32, Option<usize>);
 
+/// A cached footer or block.
 #[derive(Clone)]
 enum Entry {
     Footer { footer: Arc<Footer>, bytes: usize },
     Block(Bytes),
 }
 
+/// Weighs cache entries by their size in memory.
 #[derive(Clone)]
 struct ByBytes;
 
@@ -29,11 +31,13 @@ impl quick_cache::Weighter<Key, Entry> for ByBytes {
     }
 }
 
+/// The segment cache that all storages share.
 pub(crate) struct Cache(quick_cache::sync::Cache<Key, Entry, ByBytes>);
 
 impl Cache {
     pub fn new(bytes_max: usize) -> Self {
-        // A low estimate of the entries makes few shards, each of which then has room for the footer of a large file.
+        // A low estimate of the entry count yields few shards, so that each shard is big enough for the footer of a
+        // large file.
         let entries = bytes_max / (4 * BLOCK_BYTES);
         Self(quick_cache::sync::Cache::with_weighter(
             entries,

@@ -1,5 +1,7 @@
-//! Credentials of buckets, and how they are kept: a nonce, then AES-256-GCM of their JSON. They open for the id and the
-//! endpoint that they were given for, so whoever changes the endpoint cannot have them sent there.
+//! Bucket credentials and their encryption at rest: a nonce, followed by their JSON encrypted with AES-256-GCM.
+//!
+//! The storage's id and endpoint are the associated data. Changing the endpoint therefore makes decryption fail,
+//! instead of sending the credentials to the new endpoint.
 
 use kalam_model::{StorageDef, StorageKind, record};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -9,12 +11,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
+/// The parsed CREDENTIALS of a bucket.
 pub(crate) enum Credentials {
     S3(AccessKeys),
     Azure(AccountKey),
     Gcs(ServiceAccount),
 }
 
+/// The credentials for S3.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AccessKeys {
@@ -23,6 +27,7 @@ pub(crate) struct AccessKeys {
     pub session_token: Option<String>,
 }
 
+/// The credentials for Azure.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AccountKey {
@@ -30,7 +35,8 @@ pub(crate) struct AccountKey {
     pub access_key: String,
 }
 
-/// Of the file that Google gives out, only these reach the client: others would name addresses.
+/// The fields of a Google service account key that are passed to the client. The others are dropped, because they can
+/// contain URLs.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServiceAccount {
     private_key: String,
@@ -39,7 +45,7 @@ pub(crate) struct ServiceAccount {
 }
 
 impl Credentials {
-    /// An error repeats nothing of the text.
+    /// Parses credentials. The error never quotes the input, which is secret.
     pub fn parse(kind: StorageKind, json: &[u8]) -> Result<Self, Error> {
         let (parsed, form) = match kind {
             StorageKind::Filesystem => {

@@ -1,8 +1,8 @@
-//! What can go wrong with a file or a storage.
+//! Errors from segment files and storages.
 
 use kalam_model::ErrorCode;
 
-/// A failed operation on files.
+/// A failed operation on a segment file or a storage.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Any user may see the message. The cause can name hosts and accounts: see [`Error::for_administrators`].
@@ -46,7 +46,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The code under which clients learn of this.
+    /// Returns the error code that clients receive.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -61,7 +61,7 @@ impl Error {
         }
     }
 
-    /// The message with its cause.
+    /// Returns the message including its cause.
     #[must_use]
     pub fn for_administrators(&self) -> String {
         match self {
@@ -70,7 +70,7 @@ impl Error {
         }
     }
 
-    /// The file that no further try will read.
+    /// Returns the path of the file if it is missing or corrupt, so that a retry cannot succeed.
     #[must_use]
     pub fn lost_file(&self) -> Option<&str> {
         match self {
@@ -79,7 +79,7 @@ impl Error {
         }
     }
 
-    /// A definition of a storage is refused.
+    /// Creates the error for an invalid storage definition.
     pub fn definition(reason: impl Into<String>) -> Self {
         Self::Definition {
             reason: reason.into(),

@@ -1,4 +1,5 @@
-//! What the end of a file says about the rest: checksums, which rows have which seqs, and bounds of values.
+//! The parsed footer and page index of a segment: block checksums, the sequence numbers in each page, and min/max
+//! statistics.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,22 +14,22 @@ use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::{KeyValue, PageIndexPolicy, ParquetMetaData, ParquetMetaDataReader};
 
-/// What has one checksum, is read in one piece and is one entry of the cache. Parquet's pages have no checksums, and half
-/// of all flipped bits would give wrong rows without an error.
+/// The size of a block, which is the unit of checksumming, reading and caching. Parquet pages have no checksums of
+/// their own here, and half of all bit flips would otherwise produce wrong rows without an error.
 pub(crate) const BLOCK_BYTES: usize = 64 << 10;
 
 const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
 
-/// Neighbouring rows of one row group.
+/// A range of consecutive rows in one row group.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// Positions in the row group.
+    /// The row positions in the row group.
     pub rows: Range<usize>,
-    /// None of them has a seq outside of this.
+    /// A range that contains the sequence numbers of all these rows.
     pub seqs: SeqRange,
 }
 
-/// How many values are NULL.
+/// The extent to which a set of values is NULL. `Unknown` also covers a mix of NULL and other values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nulls {
     None,
@@ -47,19 +48,20 @@ impl Nulls {
     }
 }
 
-/// What is known of one column in several sets of rows. A bound that is NULL says nothing.
+/// Min/max statistics of one column, with one element for each of several sets of rows. A NULL bound is unknown.
 pub struct ColumnBounds {
     pub min: ArrayRef,
     pub max: ArrayRef,
     pub nulls: Vec<Nulls>,
 }
 
-/// Floats have none: NaN is in no maximum, but is greater than every number here.
+/// Returns whether min/max statistics are usable for this type. They are not for floats: Parquet leaves NaN out of the
+/// maximum, but KalamDB sorts NaN above every number.
 pub(crate) fn has_bounds(data_type: &DataType) -> bool {
     !data_type.is_floating() && !data_type.is_nested()
 }
 
-/// The entry of the footer with the checksum of each block.
+/// Builds the footer entry that lists the checksum of each block.
 pub(crate) fn checksums_of(data: &[u8]) -> KeyValue {
     let checksums = data
         .chunks(BLOCK_BYTES)
@@ -70,7 +72,7 @@ pub(crate) fn checksums_of(data: &[u8]) -> KeyValue {
     )
 }
 
-/// Parses page index and footer, whose checksum was compared. Also gives the checksums of the blocks.
+/// Parses the page index and the footer, whose checksum the caller has verified. Also returns the block checksums.
 pub(crate) fn parse(tail: &Bytes, file_bytes: u64) -> Result<(ParquetMetaData, Vec<u32>)> {
     let mut reader = ParquetMetaDataReader::new().with_page_index_policy(PageIndexPolicy::Optional);
     reader.try_parse_sized(tail, file_bytes)?;
@@ -95,7 +97,7 @@ fn lacks(what: &str) -> ParquetError {
     ParquetError::General(format!("the footer has no {what}"))
 }
 
-/// The parsed end of a file.
+/// The parsed footer and page index of a segment.
 pub(crate) struct Footer {
     pub arrow: ArrowReaderMetadata,
     pub checksums: Vec<u32>,
@@ -143,7 +145,8 @@ impl Footer {
         self.arrow.metadata().row_group(group).num_rows() as usize
     }
 
-    /// Cuts a row group wherever a page of one of the columns begins, and says what each column has in each run.
+    /// Splits a row group into runs at every page boundary of the given columns, and returns each column's statistics
+    /// for each run.
     pub fn bounded_runs(
         &self,
         group: usize,
@@ -191,7 +194,7 @@ impl Footer {
         Ok((runs.collect(), bounds.collect::<Result<_>>()?))
     }
 
-    /// The rows and the bounds of each page of a column.
+    /// Returns the row range and the statistics of each page of a column.
     fn pages(&self, group: usize, column: usize) -> Result<(Vec<Range<usize>>, ColumnBounds)> {
         let metadata = self.arrow.metadata();
         let (values, offsets) = metadata

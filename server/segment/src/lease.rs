@@ -1,12 +1,12 @@
-//! Who may change a storage. A copy of the data folder knows the same storages, and its compactions would remove files that
-//! the original lists.
+//! The lease that gives one server the right to write to a storage. A copy of the data directory refers to the same
+//! storages, and its compactions would otherwise delete files that the original still needs.
 //!
-//! Each renewal writes a new random number into the storage, and the database keeps it. A server goes on only from a number
-//! that it knows, and only if it wrote that itself or the time has run out. So of two copies, the one that renews first shuts
-//! the other out for good.
+//! Each renewal writes a new random token to the storage and records it in the database. A server renews the lease only
+//! if it knows the current token, and only if it wrote that token itself or the lease has expired. The first of two
+//! copies to renew therefore locks the other out permanently.
 //!
-//! The database also records which data directory owns a storage, and a copy does not ask for the lease at all. The numbers
-//! cover the copies that this cannot detect, such as a clone of the whole disk.
+//! The database also records which data directory owns a storage, and a detected copy never requests the lease. The
+//! tokens cover copies that cannot be detected that way, such as a clone of the whole disk.
 
 use kalam_model::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -15,52 +15,56 @@ use crate::credentials::random;
 use crate::error::Error;
 use crate::storage::{Storage, Versioned};
 
-/// At the top of a storage.
+/// The name of the lease file at the root of a storage.
 pub const FILE: &str = "kalamdb.lease";
 
-/// How often a lease is renewed, and how long it lasts: a server that crashed waits so long before it writes again.
+/// The renewal interval. A lease lasts three intervals, which is how long a server waits after a crash before it writes
+/// again.
 pub const RENEWAL_MS: u64 = 60_000;
 pub const LIFE_MS: u64 = 3 * RENEWAL_MS;
 
+/// The contents of the lease file.
 #[derive(Serialize, Deserialize)]
 struct Lease {
     number: u64,
-    /// One run of one server.
+    /// A random id for one run of one server.
     holder: u64,
     expires_at: Timestamp,
 }
 
-/// What the database keeps: the storage has one of these two, depending on whether the last write arrived.
+/// The lease tokens that the database records. The storage holds `next` if the last write succeeded, and `seen`
+/// otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Numbers {
     pub seen: Option<u64>,
     pub next: u64,
 }
 
-/// By which right a lease is asked for.
+/// The basis on which a server requests a lease.
 #[derive(Clone, Copy)]
 pub enum Claim {
-    /// What the database has kept, if it ever asked.
+    /// A normal request, with the tokens that the database has recorded, if any.
     Known(Option<Numbers>),
-    /// The data directory is a copy, so what its database has kept belongs to the original.
+    /// The data directory is a copy, so the tokens in its database belong to the original.
     Copied,
-    /// An administrator says that nobody else uses the storage.
+    /// An administrator has confirmed with TAKE LEASE that no other server uses the storage.
     Ordered,
 }
 
-/// A lease that may be written, once its numbers are durable.
+/// A prepared lease renewal. It may be written once its tokens are durable in the database.
 pub struct Renewal {
     pub numbers: Numbers,
     holder: u64,
     seen: Option<Versioned>,
 }
 
-/// A number for a holder or a lease.
+/// Returns a random number for use as a holder id or a lease token.
 pub fn draw() -> Result<u64, Error> {
     random().map(u64::from_be_bytes)
 }
 
 impl Renewal {
+    /// Reads the lease file and checks that this server may take or renew the lease.
     pub async fn ask(
         storage: &Storage,
         holder: u64,

@@ -1,7 +1,7 @@
-//! The files of the cold tier: how a segment is written and read, and the folders and buckets in which it lies.
+//! The files of the cold tier: writing and reading segments, and the directories and buckets that store them.
 //!
-//! Which segments there are, and which of their rows live, is the store's knowledge. Futures of this crate need no
-//! runtime: requests to buckets are tasks of the one that [`FileOptions`] names.
+//! `kalam-store` tracks which segments exist and which of their rows are live. The futures of this crate need no
+//! runtime, because requests to buckets are spawned on the runtime in [`FileOptions`].
 
 mod block_on;
 mod cache;

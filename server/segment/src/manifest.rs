@@ -1,4 +1,5 @@
-//! `manifest.json`: what the database knows of the files of one folder. A copy for people and for recovery; no query reads it.
+//! `manifest.json`: a copy of the database's records for the segments in one directory. It exists for people and for
+//! recovery, and queries never read it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,15 +11,16 @@ use crate::names;
 
 const VERSION: u32 = 1;
 
-/// One folder of a slice.
+/// The manifest of one directory of a slice.
 pub struct Manifest {
-    /// The versions of the table that its files have, and last the current one.
+    /// The schema versions that the files use, followed by the current version.
     pub versions: Vec<TableDef>,
     pub scope: Scope,
-    /// In seq order, each with the seqs of its dead rows.
+    /// The segments in sequence number order, each with the sequence numbers of its dead rows.
     pub segments: Vec<(Segment, Vec<SeqId>)>,
 }
 
+/// The JSON form of a manifest.
 #[derive(Serialize, Deserialize)]
 struct Document {
     version: u32,
@@ -26,11 +28,13 @@ struct Document {
     user: Option<UserId>,
     columns: Vec<String>,
     files: Vec<Listed>,
-    /// Versions and segments as the database keeps them, in base64: JSON would lose a default such as NaN.
+    /// The schema versions and segments in the database's record encoding, as base64. Plain JSON would lose a default
+    /// such as NaN.
     records: String,
     records_crc32c: u32,
 }
 
+/// An entry in the manifest's list of files.
 #[derive(Serialize, Deserialize)]
 struct Listed {
     file: String,

@@ -1,49 +1,50 @@
-//! Names of folders and files. Whatever users and tables are called, their folders stay inside the storage and apart, also
-//! where capitals do not count.
+//! Directory and file names in a storage. Any user or table name maps to a distinct directory inside the storage, even
+//! on a case-insensitive file system.
 
 use kalam_model::{Place, Scope, SeqId, TableId, Templates};
 use ring::digest::{SHA256, digest};
 
 use crate::error::Error;
 
-/// In the folder of each slice.
+/// The name of the manifest in each slice's directory.
 pub const MANIFEST: &str = "manifest.json";
 
-/// Where files wait for their removal, so that the folder of a slice holds each row once. No other name begins with a dot.
+/// The directory in which replaced files await deletion, so that a slice's directory contains each row only once. No
+/// other name starts with a dot.
 pub const REPLACED: &str = ".replaced";
 
-/// How the name of a file ends while it is written.
+/// The suffix of a file that is still being written.
 pub const UNFINISHED: &str = ".tmp";
 
 const NAMESPACE: &str = "{namespace}";
 const TABLE: &str = "{tableName}";
 const USER: &str = "{userId}";
 
-/// File systems stop at 255. A longer name keeps its beginning and gets a hash.
+/// File systems limit names to 255 bytes. A name above this limit is truncated and gets a hash suffix.
 const NAME_BYTES_MAX: usize = 200;
 const NAME_BYTES_KEPT: usize = 150;
 
 const TEMPLATE_BYTES_MAX: usize = 200;
 
-/// The name of a segment's file.
+/// Returns the file name of a segment.
 #[must_use]
 pub fn file(name: SeqId) -> String {
     format!("batch-{}.parquet", name.0)
 }
 
-/// Where that file lies in its storage.
+/// Returns the path of a segment's file within its storage.
 #[must_use]
 pub fn path(place: &Place, name: SeqId) -> String {
     format!("{}/{}", place.folder, file(name))
 }
 
-/// Where a file lies once it is replaced.
+/// Returns the path to which a file is moved when it is replaced.
 #[must_use]
 pub fn replaced(path: &str) -> String {
     format!("{REPLACED}/{path}")
 }
 
-/// The segment that a file or a path is named after.
+/// Returns the name of the segment that a file name or path refers to.
 #[must_use]
 pub fn segment_of(path: &str) -> Option<SeqId> {
     let last = path.rsplit('/').next()?;
@@ -55,7 +56,7 @@ pub fn segment_of(path: &str) -> Option<SeqId> {
         .filter(|name| file(*name) == last)
 }
 
-/// The folder of a slice. No name in it ends with a dot, because Azure removes trailing dots.
+/// Returns the directory of a slice. No component ends with a dot, because Azure removes trailing dots.
 #[must_use]
 pub fn folder(templates: &Templates, table: &TableId, scope: &Scope) -> String {
     let path = filled(templates, table, scope);
@@ -66,7 +67,7 @@ pub fn folder(templates: &Templates, table: &TableId, scope: &Scope) -> String {
     names.collect::<Vec<_>>().join("/")
 }
 
-/// The folder that older versions gave a slice. A slice that has files there keeps it.
+/// Returns the directory that older versions used for a slice. A slice that has files there keeps using it.
 #[must_use]
 pub fn folder_with_trailing_dots(templates: &Templates, table: &TableId, scope: &Scope) -> String {
     let path = filled(templates, table, scope);
@@ -87,7 +88,8 @@ fn is_plain(byte: u8) -> bool {
     matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'@' | b'+')
 }
 
-/// A template may put a user's folder beside files, so no user is named like one.
+/// Percent-encodes a name. A template may put a user's directory next to files, so a name that looks like one of those
+/// files has its dots escaped too.
 fn escaped(name: &str) -> String {
     let is_like_a_file = [".json", ".parquet", ".lease", ".check", UNFINISHED]
         .iter()
@@ -116,7 +118,7 @@ fn shortened(name: &str) -> String {
     )
 }
 
-/// Whether the text is a path of plain names that leads nowhere but down.
+/// Returns whether `path` is a relative path of plain names that cannot leave its parent directory.
 pub(crate) fn is_plain_path(path: &str) -> bool {
     path.split('/').all(|name| {
         !name.is_empty()
@@ -125,7 +127,7 @@ pub(crate) fn is_plain_path(path: &str) -> bool {
     })
 }
 
-/// Refuses templates that lack what tells slices apart, or hold anything else than plain names.
+/// Rejects templates that lack a placeholder needed to keep slices apart, or that contain anything but plain names.
 pub(crate) fn check_templates(templates: &Templates) -> Result<(), Error> {
     check_template(
         "SHARED_TABLES_TEMPLATE",

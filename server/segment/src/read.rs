@@ -1,4 +1,4 @@
-//! Reads some rows and columns of a segment. Nothing is decoded before its checksum was compared.
+//! Reads selected rows and columns of a segment. Checksums are verified before anything is decoded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -22,14 +22,14 @@ use crate::names;
 use crate::storage::Storage;
 use crate::storage_registry::Files;
 
-/// A file up to this size comes with one request.
+/// A file up to this size is fetched with a single request.
 const WHOLE_BYTES_MAX: u64 = 256 << 10;
 
-/// Whoever reads so many rows at once scans, and will want the blocks that follow. A bucket is asked for them right away.
+/// A read of at least this many rows is treated as a scan, and prefetches the following blocks from a bucket.
 const SCAN_ROWS_MIN: usize = 4_096;
 const BLOCKS_AHEAD: usize = 8;
 
-/// Rows of one row group.
+/// A selection of rows in one row group.
 pub struct Picked {
     group: usize,
     selection: RowSelection,
@@ -41,7 +41,7 @@ impl Picked {
         self.selection.row_count()
     }
 
-    /// Keeps those for which `keep`, which has no NULL, is true.
+    /// Keeps the selected rows for which `keep` is true. `keep` must not contain NULL.
     pub fn narrow(&mut self, keep: BooleanArray) {
         if keep.false_count() > 0 {
             self.selection = self
@@ -51,7 +51,7 @@ impl Picked {
     }
 }
 
-/// An open segment.
+/// A reader for one segment, with its footer loaded.
 pub struct Reader {
     segment: Segment,
     storage: Arc<Storage>,
@@ -60,7 +60,7 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// `schema` gives the one that the file was written with.
+    /// Opens a segment. `schema` returns the schema that the file was written with.
     pub async fn open(
         files: &Files,
         storage: Arc<Storage>,
@@ -102,13 +102,13 @@ impl Reader {
         &self.segment
     }
 
-    /// The rows of each row group, page by page.
+    /// Returns the pages of each row group.
     #[must_use]
     pub fn groups(&self) -> &[Vec<Run>] {
         &self.footer.groups
     }
 
-    /// The rows of one row group in runs, with what each of the columns has in them, as far as that is known.
+    /// Splits a row group into runs, and returns the available statistics of each column for each run.
     pub fn bounded_runs(
         &self,
         group: usize,
@@ -119,7 +119,7 @@ impl Reader {
             .map_err(|error| damaged(&self.segment, error))
     }
 
-    /// The rows of these runs, which are in order.
+    /// Selects the rows of `runs`, which must be in order.
     #[must_use]
     pub fn pick(&self, group: usize, runs: &[Run]) -> Picked {
         let ranges = runs.iter().map(|run| run.rows.clone());
@@ -127,7 +127,7 @@ impl Reader {
         Picked { group, selection }
     }
 
-    /// Decodes columns, by their position in the file, of at least one row.
+    /// Decodes the selected rows, of which there must be at least one. `columns` are positions in the file.
     pub async fn read(&self, picked: &Picked, columns: &[usize]) -> Result<Vec<ArrayRef>, Error> {
         if columns.is_empty() {
             return Ok(Vec::new());
@@ -174,7 +174,8 @@ impl Reader {
         Ok(columns.iter().map(array).collect())
     }
 
-    /// The blocks that hold these bytes, by number. Neighbours that the cache lacks come with one request.
+    /// Returns the blocks that cover these byte ranges, by block number. Adjacent blocks that are not cached are
+    /// fetched with one request.
     async fn blocks(
         &self,
         ranges: &[Range<u64>],
@@ -206,7 +207,8 @@ impl Reader {
         Ok(blocks)
     }
 
-    /// Each is a copy, so that the cache holds no more than it counts.
+    /// Verifies and caches blocks. Each block is copied, so that the cache does not retain a larger buffer than it
+    /// accounts for.
     fn keep_blocks(&self, first: usize, data: &[u8]) -> Result<Vec<Bytes>, Error> {
         check_blocks(&self.segment, &self.footer.checksums[first..], data)?;
         let blocks: Vec<Bytes> = data
@@ -220,7 +222,7 @@ impl Reader {
     }
 }
 
-/// Reads the whole file, past the cache, and compares every checksum.
+/// Reads the whole file, bypassing the cache, and verifies every checksum.
 pub async fn verify(storage: &Storage, segment: &Segment) -> Result<(), Error> {
     let (data, tail) = fetch_to_end(storage, segment, 0).await?;
     let (_, checksums) =
@@ -228,7 +230,7 @@ pub async fn verify(storage: &Storage, segment: &Segment) -> Result<(), Error> {
     check_blocks(segment, &checksums, &data)
 }
 
-/// The data from `start` on, and the tail, whose checksum is compared.
+/// Fetches the data from `start` onwards and the file's tail, and verifies the tail's checksum.
 async fn fetch_to_end(
     storage: &Storage,
     segment: &Segment,
@@ -240,7 +242,8 @@ async fn fetch_to_end(
     Ok((data, tail))
 }
 
-/// An older snapshot, or a restored backup, may list a file that was replaced since.
+/// Fetches a byte range. Falls back to `.replaced/`, because an older snapshot or a restored backup may refer to a file
+/// that has since been replaced.
 async fn fetch(storage: &Storage, segment: &Segment, range: Range<u64>) -> Result<Bytes, Error> {
     let path = names::path(&segment.place, segment.name);
     let mut found = storage.get_range(&path, range.clone()).await?;
@@ -290,7 +293,7 @@ fn damaged(segment: &Segment, detail: impl ToString) -> Error {
     }
 }
 
-/// The blocks that a range of bytes touches.
+/// Returns the numbers of the blocks that a byte range overlaps.
 fn numbers_of(range: &Range<u64>) -> Range<usize> {
     range.start as usize / BLOCK_BYTES..(range.end as usize).div_ceil(BLOCK_BYTES)
 }

@@ -1,4 +1,4 @@
-//! A folder or a bucket, behind the same few operations. Paths are relative, with `/`.
+//! A common interface for directories and object store buckets. Paths are relative and use `/` as the separator.
 
 mod bucket;
 pub(crate) mod client;
@@ -17,25 +17,26 @@ pub use probe::{Probe, Warning};
 
 use crate::error::Error;
 
+/// The implementation behind a [`Storage`].
 pub(crate) enum Backend {
-    /// Blocks, as reads of RocksDB do.
+    /// A local directory. Its operations block the thread, as RocksDB reads do.
     Folder(Folder),
     Bucket(Bucket),
 }
 
-/// Where files lie.
+/// An open storage: a directory or a bucket that holds segment files.
 pub struct Storage {
     pub(crate) id: String,
     pub(crate) backend: Backend,
 }
 
-/// A small file, and what tells this content from the next.
+/// The contents of a small file, with the version needed for a conditional write.
 pub(crate) struct Versioned {
     pub bytes: Bytes,
     version: UpdateVersion,
 }
 
-/// Calls the same method of either backend, and names the file in an error.
+/// Calls a method on whichever backend the storage has, and adds the path to any error.
 macro_rules! either {
     ($storage:ident.$method:ident($path:ident $(, $argument:expr)*)) => {
         match &$storage.backend {
@@ -52,32 +53,32 @@ impl Storage {
         matches!(self.backend, Backend::Bucket(_))
     }
 
-    /// The file is there as a whole, and durable, or is as it was.
+    /// Writes a file atomically and durably.
     pub async fn put(&self, path: &str, bytes: Bytes) -> Result<(), Error> {
         either!(self.put(path, &bytes))
     }
 
-    /// A file that is missing stays so.
+    /// Removes a file. A missing file is not an error.
     pub async fn remove(&self, path: &str) -> Result<(), Error> {
         either!(self.remove(path))
     }
 
-    /// At every moment the file is in one of the two places at least. One that is missing stays so.
+    /// Moves a file. At all times it exists under at least one of the two paths. A missing file is not an error.
     pub async fn rename(&self, from: &str, to: &str) -> Result<(), Error> {
         either!(self.rename(from, to))
     }
 
-    /// The names of the files directly in a folder. No read of rows needs it.
+    /// Lists the files directly inside a directory. Reading rows never requires a listing.
     pub async fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
         either!(self.list(folder))
     }
 
-    /// Fewer bytes if the file ends before the range does; `None` if it is missing.
+    /// Reads a byte range. Returns fewer bytes if the file is too short, and `None` if it is missing.
     pub async fn get_range(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, Error> {
         either!(self.get_range(path, range))
     }
 
-    /// A whole file; `None` if it is missing.
+    /// Reads a whole file. Returns `None` if it is missing.
     pub async fn get(&self, path: &str) -> Result<Option<Bytes>, Error> {
         Ok(self.get_versioned(path).await?.map(|file| file.bytes))
     }
@@ -86,7 +87,7 @@ impl Storage {
         either!(self.get_versioned(path))
     }
 
-    /// False, and nothing is written, unless the file is still as it was `seen`.
+    /// Writes a file only if it is still at the version `seen`. Returns false if it has changed.
     pub(crate) async fn put_if(
         &self,
         path: &str,
@@ -96,7 +97,7 @@ impl Storage {
         either!(self.put_if(path, &bytes, seen))
     }
 
-    /// Fails while a bucket is paused for writes after an outage.
+    /// Fails while a bucket's circuit breaker for writes is open after an outage.
     pub fn check_ready(&self) -> Result<(), Error> {
         match &self.backend {
             Backend::Folder(_) => Ok(()),
@@ -106,7 +107,7 @@ impl Storage {
         }
     }
 
-    /// Lets the next request through, whatever failed before.
+    /// Resets the circuit breakers, so that the next request is sent regardless of earlier failures.
     pub fn forget_failures(&self) {
         if let Backend::Bucket(bucket) = &self.backend {
             bucket.forget_failures();

@@ -1,4 +1,4 @@
-//! The storages of one server, and the cache that they share.
+//! The registry of a server's open storages, and the cache that they share.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,22 +17,22 @@ use crate::error::Error;
 use crate::storage::{Backend, Bucket, Folder, Storage, client};
 use crate::{credentials, names, validate_storage};
 
-/// What requests get when the server stops: enough for the last manifests, and to give a lease back.
+/// The time that requests get at shutdown. It is enough to write the last manifests and release a lease.
 const CLOSING_TIME: Duration = Duration::from_millis(1_500);
 
-/// How files are reached.
+/// The options for accessing storages.
 pub struct FileOptions {
-    /// The storage `local`. Without a folder it is in memory, for tests.
+    /// The directory of the storage `local`. If `None`, the storage is in memory, for tests.
     pub local: Option<PathBuf>,
     pub cache_bytes: usize,
-    /// Runs requests to buckets; without it there are none.
+    /// The runtime for requests to buckets. Without it, buckets cannot be used.
     pub runtime: Option<Handle>,
     pub bucket_timeout_ms: u64,
-    /// Seals credentials.
+    /// The secret from which the key for encrypting credentials is derived.
     pub secret: Vec<u8>,
-    /// Whether a bucket without credentials is reached with the machine's own role.
+    /// True if a bucket without credentials may be accessed with the machine's own cloud role.
     pub machine_credentials: bool,
-    /// Called before each operation that changes a folder. Tests make it fail, or end the process.
+    /// A hook that runs before each file system change. Tests use it to inject errors or to exit the process.
     pub before_change: fn() -> io::Result<()>,
 }
 
@@ -50,7 +50,7 @@ impl Default for FileOptions {
     }
 }
 
-/// Opens storages when they are first used.
+/// The storages of a server. Each is opened on first use.
 pub struct Files {
     options: FileOptions,
     cache: Arc<Cache>,
@@ -59,6 +59,7 @@ pub struct Files {
     closing: watch::Sender<Option<Instant>>,
 }
 
+/// An open storage, with the revision of the definition that it was opened from.
 struct Opened {
     created_at: Timestamp,
     revision: u32,
@@ -103,7 +104,7 @@ impl Files {
         self.options.local.as_deref()
     }
 
-    /// The storage in this revision, or in a later one that is in use.
+    /// Returns the storage for this definition, or for a later revision if that is already open.
     pub fn storage(&self, def: &StorageDef) -> Result<Arc<Storage>, Error> {
         let StorageDef {
             created_at,
@@ -132,7 +133,7 @@ impl Files {
         Ok(storage)
     }
 
-    /// Checks a new or changed definition, and seals the credentials into it if there are new ones. Makes no request.
+    /// Validates a new or changed definition, and stores any new credentials in it, encrypted. Sends no request.
     pub fn admit(
         &self,
         def: &mut StorageDef,
@@ -153,13 +154,13 @@ impl Files {
         self.backend(def).map(drop)
     }
 
-    /// Memory of the cache.
+    /// Returns the memory used by the cache.
     #[must_use]
     pub fn cached_bytes(&self) -> u64 {
         self.cache.bytes()
     }
 
-    /// Makes requests to buckets end soon, those under way too.
+    /// Sets a short deadline for all requests to buckets, including those in flight.
     pub fn close(&self) {
         self.closing
             .send_replace(Some(Instant::now() + CLOSING_TIME));

@@ -1,4 +1,4 @@
-//! Which definitions of storages are accepted. Nothing here makes a request.
+//! Validates storage definitions, without sending any request.
 
 use std::path::{Component, Path, PathBuf};
 
@@ -17,7 +17,8 @@ fn require(holds: bool, rule: &str) -> Result<(), Error> {
     }
 }
 
-/// A storage removes files that it takes for its own, so a new one gets a folder to itself.
+/// Validates a filesystem storage. A storage deletes files that look like its own, so a new one needs a dedicated
+/// directory.
 pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(), Error> {
     require(
         def.config == BucketConfig::default(),
@@ -53,7 +54,7 @@ pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(),
     )
 }
 
-/// Two storages in one place would each remove the files of the other.
+/// Checks that two storages do not overlap, because each would delete the other's files.
 pub(crate) fn check_apart(def: &StorageDef, other: &StorageDef) -> Result<(), Error> {
     let top = |def: &StorageDef| match def.kind {
         StorageKind::Filesystem => resolved(Path::new(&def.base)),
@@ -74,7 +75,7 @@ pub(crate) fn check_apart(def: &StorageDef, other: &StorageDef) -> Result<(), Er
     )
 }
 
-/// Without links, as far as it exists.
+/// Resolves symbolic links in the part of the path that exists.
 fn resolved(path: &Path) -> PathBuf {
     let real = path.ancestors().find_map(|above| {
         Some(
@@ -87,7 +88,8 @@ fn resolved(path: &Path) -> PathBuf {
     real.unwrap_or_else(|| path.to_owned())
 }
 
-/// Bucket, region and account become parts of a URL.
+/// Validates a bucket storage. The bucket name, region and account become parts of a URL, so their characters are
+/// restricted.
 pub(crate) fn check_bucket(def: &StorageDef) -> Result<(), Error> {
     let config = &def.config;
     let is_word = |text: &String, marks: &str| {
@@ -171,7 +173,7 @@ fn check_endpoint(endpoint: &str, config: &BucketConfig) -> Result<(), Error> {
 mod tests {
     use super::*;
 
-    /// Judges text, and opens no connection.
+    /// Only validates strings, and opens no connection.
     #[test]
     fn an_endpoint_is_a_plain_url_outside_of_link_local_networks() {
         let check = |endpoint| check_endpoint(endpoint, &BucketConfig::default());

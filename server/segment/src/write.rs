@@ -1,4 +1,4 @@
-//! Makes the bytes of a segment. The same batches give the same bytes.
+//! Encodes rows as a segment file. The output is deterministic: the same batches produce the same bytes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,28 +21,29 @@ use crate::footer;
 
 const GROUP_ROWS_MAX: usize = 131_072;
 
-/// Counted as decoded, however well it compresses: a reader decodes no more than one row group at a time.
+/// The maximum decoded size of a row group, however well it compresses. A reader decodes at most one row group at a
+/// time, so this bounds its memory.
 const GROUP_BYTES_MAX: usize = 8 << 20;
 
-/// Reading one row decodes a page of each column, and its dictionary.
+/// Pages are small, because reading one row decodes a page and the dictionary of each column.
 const PAGE_ROWS_MAX: usize = 1_024;
 const PAGE_BYTES_MAX: usize = 64 << 10;
 const DICTIONARY_BYTES_MAX: usize = 16 << 10;
 
-/// The limits of a page are looked at after so many values.
+/// The page limits are checked after this many values.
 const VALUES_AT_ONCE: usize = 128;
 
 const BOUND_BYTES_MAX: usize = 32;
 const ZSTD_LEVEL: i32 = 3;
 
-/// A column of a file, with the id under which other programs find it after a rename.
+/// Builds the field for a file column. The field id lets other tools find the column after a rename.
 #[must_use]
 pub fn file_field(name: &str, data_type: DataType, nullable: bool, id: u32) -> Field {
     let id = (PARQUET_FIELD_ID_META_KEY.to_owned(), id.to_string());
     Field::new(name, data_type, nullable).with_metadata(HashMap::from([id]))
 }
 
-/// Collects rows in seq order. The last column is `_seq`.
+/// A writer for one segment. Rows must be appended in sequence number order, with `_seq` as the last column.
 pub struct Writer {
     parquet: ArrowWriter<Vec<u8>>,
     schema: SchemaRef,
@@ -51,15 +52,15 @@ pub struct Writer {
     nulls: Vec<u64>,
 }
 
-/// A whole file, and what the database keeps of it.
+/// A finished segment file, with the metadata that the database records for it.
 pub struct Written {
     pub bytes: Bytes,
     pub rows: u64,
     pub tail_bytes: u64,
     pub tail_crc: u32,
-    /// Of each column.
+    /// The number of NULLs in each column.
     pub nulls: Vec<u64>,
-    /// Of each column that has bounds: the lower and the upper one, as arrays of one value.
+    /// The lower and upper bound of each column that has bounds, as single-element arrays.
     pub bounds: Vec<Option<[ArrayRef; 2]>>,
 }
 
@@ -98,7 +99,7 @@ impl Writer {
         Ok(self.parquet.write(&batch)?)
     }
 
-    /// `None` without rows.
+    /// Finishes the file. Returns `None` if no rows were appended.
     pub fn finish(mut self) -> Result<Option<Written>, Error> {
         if self.rows == 0 {
             return Ok(None);

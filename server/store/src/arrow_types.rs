@@ -1,4 +1,5 @@
-//! Column types in Arrow. The field's metadata keeps the type that Arrow cannot tell: UUID and JSON are text there.
+//! Maps column types to Arrow types and back. UUID and JSON are plain strings in Arrow, so the field's metadata records
+//! the exact column type.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,16 +8,16 @@ use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, TimeUnit};
 use kalam_link_core::DataType;
 use kalam_model::ColumnDef;
 
-/// Key of the field metadata that holds the type as JSON.
+/// The key of the field metadata that holds the column type as JSON.
 pub const TYPE_METADATA: &str = "kalam:type";
 
-/// Name of the hidden column of every table.
+/// The name of the hidden column that every table has.
 pub const SEQ_COLUMN: &str = "_seq";
 
-/// Zone of DATETIME columns.
+/// The time zone of DATETIME columns.
 pub const UTC: &str = "UTC";
 
-/// The Arrow type that holds values of a column type.
+/// Returns the Arrow type that holds values of a column type.
 #[must_use]
 pub fn arrow_type(data_type: DataType) -> ArrowType {
     match data_type {
@@ -37,7 +38,7 @@ pub fn arrow_type(data_type: DataType) -> ArrowType {
     }
 }
 
-/// A field that keeps its column type.
+/// Builds a field that records its column type in its metadata.
 #[must_use]
 pub fn typed_field(name: &str, data_type: DataType, nullable: bool) -> Field {
     let json = serde_json::to_string(&data_type).expect("a data type is plain data");
@@ -45,20 +46,20 @@ pub fn typed_field(name: &str, data_type: DataType, nullable: bool) -> Field {
         .with_metadata(HashMap::from([(TYPE_METADATA.to_owned(), json)]))
 }
 
-/// The field of a column.
+/// Builds the field for a column.
 #[must_use]
 pub fn arrow_field(column: &ColumnDef) -> Field {
     typed_field(&column.name, column.data_type, column.nullable)
 }
 
-/// The field of `_seq`.
+/// Builds the field for `_seq`.
 #[must_use]
 pub fn seq_field() -> Field {
     typed_field(SEQ_COLUMN, DataType::BigInt, false)
 }
 
-/// The column type of a field: that of its metadata, if it suits the Arrow type, else the nearest. `None` if no column
-/// type holds the values.
+/// Returns the column type of a field. The type in the metadata is used if it matches the Arrow type, and otherwise the
+/// closest column type. Returns `None` if no column type can hold the values.
 #[must_use]
 pub fn data_type_of(field: &Field) -> Option<DataType> {
     let kept = field.metadata().get(TYPE_METADATA);
@@ -107,7 +108,7 @@ fn nearest_type(arrow: &ArrowType) -> Option<DataType> {
     })
 }
 
-/// The element of an embedding.
+/// Returns the field for the elements of an embedding.
 pub(crate) fn list_item() -> FieldRef {
     Arc::new(Field::new("item", ArrowType::Float32, true))
 }

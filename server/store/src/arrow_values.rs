@@ -1,4 +1,4 @@
-//! Cells of Arrow arrays as values.
+//! Converts elements of Arrow arrays to values.
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _};
 use arrow::datatypes as types;
@@ -7,7 +7,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 
 use crate::error::Error;
 
-/// The Arrow type holds it, and the column type does not.
+/// The error for a value that is valid in its Arrow type but not in the column type.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidCell {
     #[error("decimal out of range")]
@@ -16,10 +16,10 @@ pub enum InvalidCell {
     Uuid(String),
 }
 
-/// Reads one cell of a column.
+/// A function that reads the value at a row index from one array.
 pub type CellReader = Box<dyn Fn(usize) -> Result<Value, InvalidCell>>;
 
-/// The values of a column that was stored.
+/// Iterates over the values of a column that was read from a segment.
 pub(crate) fn stored_values(
     data_type: DataType,
     column: &ArrayRef,
@@ -33,7 +33,7 @@ pub(crate) fn stored_values(
     })
 }
 
-/// For cells that are not NULL. `column` has exactly the Arrow type of `data_type`.
+/// Returns a reader for the non-NULL values of `column`, which must have exactly the Arrow type of `data_type`.
 #[must_use]
 pub fn cell_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
     macro_rules! primitive {

@@ -1,6 +1,7 @@
-//! Batch: everything that one or more commands write, committed at once (I3).
+//! Write batches. A batch collects the writes of one or more commands and commits them atomically (I3).
 //!
-//! An ordered overlay over the database: reads through it see its own writes, so that each command sees those before it.
+//! A batch is an ordered overlay on the database. Reads through it see its own writes, so each command sees the effects
+//! of the commands before it.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
@@ -16,33 +17,38 @@ use crate::db::{
 use crate::error::Error;
 use crate::{meta, wal};
 
-/// Up to so many keys are deleted one by one: with 2,000 deleted ranges in memory, a read takes 30 times as long.
+/// Up to this many keys are deleted individually instead of with a range delete. With 2,000 range deletes in memory, a
+/// read takes 30 times as long.
 const SINGLE_DELETES_MAX: usize = 1_024;
 
-/// Whether a commit waits until it is durable.
+/// The choice of whether a commit waits for an fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sync {
     Yes,
     No,
 }
 
-/// Pending writes over the newest state of the database. Only the store's one writer uses batches, and whoever has keys to
-/// itself.
+/// Uncommitted writes on top of the latest state of the database.
+///
+/// Batches do not detect conflicts. Only the store's single writer may use them, or code that has exclusive use of the
+/// keys it writes.
 pub struct Batch {
     inner: Arc<Inner>,
     overlays: [Overlay; Family::ALL.len()],
-    /// What takes the overlays back to the savepoint, in the order of the changes; `None` if they were empty there.
+    /// The undo log since the savepoint, oldest change first. `None` if the batch was empty at the savepoint.
     undo: Option<Vec<Undo>>,
 }
 
+/// The uncommitted writes to one column family.
 #[derive(Default)]
 struct Overlay {
-    /// `None` is a deleted key.
+    /// The written keys. `None` marks a deleted key.
     entries: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Deleted in the database; `entries` are newer.
+    /// The deleted ranges. They hide keys in the database, but not `entries`, which are newer.
     deleted: Vec<Range<Vec<u8>>>,
 }
 
+/// The information needed to undo one write.
 enum Undo {
     Entry {
         family: Family,
@@ -64,17 +70,19 @@ impl Batch {
         }
     }
 
-    /// Where [`rollback_to_savepoint`](Self::rollback_to_savepoint) goes back to. Replaces an earlier savepoint.
+    /// Sets the point to which [`rollback_to_savepoint`](Self::rollback_to_savepoint) returns. Replaces an earlier
+    /// savepoint.
     pub fn savepoint(&mut self) {
         if self.is_empty() {
-            // The way back to nothing needs no steps: a command that is alone in its commit costs none.
+            // Rolling back to an empty batch needs no undo log, so a command that is alone in its commit does not pay
+            // for one.
             self.undo = None;
         } else {
             self.undo.get_or_insert_default().clear();
         }
     }
 
-    /// Takes back every write since the savepoint, which stays; without one, every write.
+    /// Undoes every write since the savepoint, and keeps the savepoint. Without a savepoint, undoes all writes.
     pub fn rollback_to_savepoint(&mut self) {
         let Some(undo) = &mut self.undo else {
             self.overlays = Default::default();
@@ -110,7 +118,7 @@ impl Batch {
         self.touched().next().is_none()
     }
 
-    /// The families that have writes.
+    /// Returns the column families that have writes.
     pub fn touched(&self) -> impl Iterator<Item = Family> + '_ {
         Family::ALL.into_iter().filter(|family| {
             let overlay = &self.overlays[*family as usize];
@@ -126,7 +134,7 @@ impl Batch {
         self.set(family, key, None);
     }
 
-    /// Deletes every key of a range.
+    /// Deletes every key in a range.
     pub(crate) fn delete_range(&mut self, family: Family, range: Range<Vec<u8>>) {
         if range.start >= range.end {
             return;
@@ -140,7 +148,8 @@ impl Batch {
         }
     }
 
-    /// [`delete_range`](Self::delete_range), unless the range has no key: each deleted range costs all readers a little.
+    /// Calls [`delete_range`](Self::delete_range) unless the range is empty, because every range delete slows all
+    /// readers slightly.
     pub(crate) fn delete_used_range(
         &mut self,
         family: Family,
@@ -152,7 +161,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Deletes every key of a range, one by one if they are few.
+    /// Deletes every key in a range, individually if there are only a few.
     pub(crate) fn clear(&mut self, family: Family, range: Range<Vec<u8>>) -> Result<(), Error> {
         let mut keys = Vec::new();
         self.scan(family, &range.start..&range.end, &mut |key, _| {
@@ -171,18 +180,19 @@ impl Batch {
         Ok(())
     }
 
-    /// From this commit on, servers that know no segments refuse the folder (I11).
+    /// Raises the storage format to 2 with this commit, so that servers without a cold tier reject the directory (I11).
     pub fn use_cold_tier(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_WITHOUT_INDEXES)
     }
 
-    /// The same for servers that know no indexes: their writes would leave rows out of them.
+    /// Raises the storage format to 3. Servers without index support must reject the directory, because their writes
+    /// would not update the indexes.
     pub fn use_indexes(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_WITH_INDEXES)
     }
 
-    /// The same for servers that know no policies, topics, API keys and accounts of OIDC providers: they would give out rows
-    /// that a policy hides, and leave changes out of a topic.
+    /// Raises the storage format to 4. Servers without policies, topics, API keys and OIDC accounts must reject the
+    /// directory, because they would return rows that a policy hides and omit changes from topics.
     pub fn use_format_4(&mut self) -> Result<(), Error> {
         self.raise_format(FORMAT_WITH_POLICIES)
     }
@@ -201,7 +211,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Writes everything at once. An empty batch writes nothing.
+    /// Commits all writes atomically. An empty batch writes nothing.
     pub fn commit(self, sync: Sync) -> Result<(), Error> {
         if self.is_empty() {
             return Ok(());
@@ -226,7 +236,8 @@ impl Batch {
         let mut options = WriteOptions::default();
         options.set_sync(sync == Sync::Yes);
         let database = &self.inner.database;
-        // Asked before: afterwards it may count a later commit of another thread, which is not synced.
+        // Read this before the write. Afterwards it could include a later commit from another thread, which is not
+        // synced.
         let reached = database.latest_sequence_number() + writes.len() as u64;
         database
             .write_opt(writes, &options)
@@ -256,7 +267,7 @@ impl Batch {
 }
 
 impl Overlay {
-    /// Up to where the database's own values no longer count, if that of the key does not.
+    /// If a deleted range hides the database's value for `key`, returns the end of that range.
     fn hidden_until(&self, key: &[u8]) -> Option<&[u8]> {
         self.deleted
             .iter()

@@ -1,12 +1,12 @@
-//! Which rows of a slice lie in segments (I14).
+//! The cold tier's records: which rows of a slice are in segments, and which of those are dead (I14).
 //!
 //! ```text
-//! | segment: seq 1..900 | segment: seq 901..1300 | family rows: seq 1301 and later |    one order, no overlap
-//! keys    primary key -> seq, of every live row, hot or cold
+//! | segment: seq 1..900 | segment: seq 901..1300 | family rows: seq 1301 and later |    ordered, no overlap
+//! keys    primary key -> seq, for every live row, hot or cold
 //! dead    seqs inside segments whose rows were updated or deleted since
 //! ```
 //!
-//! This file reads and writes records only, so `apply` may use it. Its children work on files.
+//! This file only reads and writes records, so `apply` may use it. The submodules access the segment files.
 
 mod build_segment;
 pub mod directories;
@@ -34,7 +34,7 @@ use crate::layout::Layouts;
 use crate::meta::{self, DEAD, Dead, SEGMENTS};
 use crate::snapshot::Snapshot;
 
-/// The storage of that id.
+/// Returns the storage with this id.
 pub fn storage(snapshot: &Snapshot, id: &str) -> Result<Arc<Storage>, Error> {
     if id == TableOptions::LOCAL_STORAGE {
         return Ok(snapshot.files()?.local());
@@ -46,13 +46,13 @@ pub fn storage(snapshot: &Snapshot, id: &str) -> Result<Arc<Storage>, Error> {
     Ok(snapshot.files()?.storage(&def)?)
 }
 
-/// The table exactly as the snapshot has it; `None` if it was dropped.
+/// Returns the table's layouts as of the snapshot, or `None` if the table was dropped.
 pub fn layouts(snapshot: &Snapshot, table: TableNumber) -> Result<Option<Arc<Layouts>>, Error> {
     let versions = meta::SCHEMAS.under(snapshot, &(GroupId::LOCAL, table))?;
     Ok((!versions.is_empty()).then(|| Arc::new(Layouts::new(versions))))
 }
 
-/// The segments that overlap a range, in order.
+/// Returns the segments that overlap a range, in order.
 pub fn segments(
     reader: &impl Reader,
     slice: &Slice,
@@ -79,7 +79,7 @@ pub fn segments(
     Ok(found)
 }
 
-/// The folders in which a slice has segments.
+/// Returns the directories in which a slice has segments.
 pub fn folders_of(
     reader: &impl Reader,
     table: TableNumber,
@@ -97,7 +97,7 @@ pub fn folders_of(
         .collect())
 }
 
-/// The part of a range that follows its segments: only there can hot rows be.
+/// Returns the part of a range after its segments. Only that part can contain hot rows.
 #[must_use]
 pub fn hot_part(seqs: SeqRange, segments: &[Segment]) -> SeqRange {
     segments
@@ -105,7 +105,7 @@ pub fn hot_part(seqs: SeqRange, segments: &[Segment]) -> SeqRange {
         .map_or(seqs, |last| seqs.after(last.seqs.last))
 }
 
-/// Some hot rows in a row.
+/// The range, count and size of a run of consecutive hot rows.
 #[derive(Clone, Copy, Debug)]
 pub struct HotRows {
     pub seqs: SeqRange,
@@ -113,7 +113,8 @@ pub struct HotRows {
     pub bytes: u64,
 }
 
-/// The first hot rows of a range, until they are `enough`; `None` if it has none.
+/// Measures the hot rows at the start of a range, stopping once `enough` returns true. Returns `None` if the range has
+/// no hot rows.
 pub fn hot_rows(
     reader: &impl Reader,
     slice: &Slice,
@@ -144,7 +145,7 @@ pub fn hot_rows(
     Ok(found)
 }
 
-/// Notes that a row of the segment with that name, which may only be begun, lives no more.
+/// Marks a row of the segment `name` as dead. The segment may still be pending.
 pub fn mark_dead(batch: &mut Batch, slice: &Slice, name: SeqId, seq: SeqId) {
     DEAD.put(batch, &(slice.clone(), name, seq), &Dead {});
 }
@@ -160,7 +161,7 @@ pub(crate) fn is_dead(
         .is_some())
 }
 
-/// The dead rows of a segment within a range, in order.
+/// Returns the sequence numbers of a segment's dead rows within a range, in order.
 pub(crate) fn dead(
     reader: &impl Reader,
     slice: &Slice,
@@ -179,7 +180,7 @@ pub(crate) fn dead(
     Ok(found)
 }
 
-/// How many rows of the segment are dead.
+/// Counts the dead rows of a segment.
 pub fn dead_rows(reader: &impl Reader, slice: &Slice, segment: &Segment) -> Result<u64, Error> {
     Ok(dead(reader, slice, segment.name, segment.seqs)?.len() as u64)
 }
@@ -188,7 +189,8 @@ pub fn forget_dead(batch: &mut Batch, slice: &Slice, name: SeqId) -> Result<(), 
     batch.clear(Family::Meta, key::prefix_range(&DEAD.key(&(slice, name))))
 }
 
-/// Forgets the segments of a range with their dead rows, and gives them. Keys stay.
+/// Deletes the records of the segments in a range and of their dead rows, and returns those segments. Primary key
+/// entries are kept.
 pub fn take_segments(
     batch: &mut Batch,
     slice: &Slice,
@@ -202,7 +204,7 @@ pub fn take_segments(
     Ok(old)
 }
 
-/// Puts a segment in the place of all segments and hot rows of a range; gives those segments.
+/// Replaces all segments and hot rows in a range with `new`, and returns the replaced segments.
 pub fn replace(
     batch: &mut Batch,
     slice: &Slice,
@@ -219,14 +221,14 @@ pub fn replace(
     Ok(old)
 }
 
-/// What a slice has in segments.
+/// Statistics about the segments of a slice.
 pub struct Summary {
-    /// Each with the number of its dead rows.
+    /// The segments, each with its number of dead rows.
     pub segments: Vec<(Segment, u64)>,
     pub live_rows: u64,
     pub dead_rows: u64,
     pub bytes: u64,
-    /// Where the hot rows are.
+    /// The range that contains the hot rows.
     pub hot: SeqRange,
 }
 

@@ -1,4 +1,4 @@
-//! The only place where RocksDB is set up: column families and their options.
+//! Opens and configures RocksDB. All column families and their options are defined here.
 
 mod erasure;
 
@@ -23,36 +23,36 @@ use crate::snapshot::Snapshot;
 use crate::sync_marker::SyncedMark;
 use crate::wal::{self, Damage};
 
-/// Column families are made once, at the start: no lock is needed to find one.
+/// The RocksDB handle. Column families are created once at startup, so looking one up needs no lock.
 pub(crate) type Database = DBWithThreadMode<SingleThreaded>;
 
-/// The newest version of the storage format. Rises when an older server could misread the data.
+/// The newest version of the storage format. It is increased whenever an older server could misread the data.
 pub(crate) const FORMAT_VERSION: u32 = 5;
 
 /// A directory with policies, topics, API keys or OIDC accounts has this version until it stores a record of version 5.
 pub(crate) const FORMAT_WITH_POLICIES: u32 = 4;
 
-/// A folder with indexes has this version until it gets its first policy, topic, API key or account of an OIDC provider.
+/// A directory with indexes has this version until it gets its first policy, topic, API key or OIDC account.
 pub(crate) const FORMAT_WITH_INDEXES: u32 = 3;
 
-/// A folder with segments or storages has this version until it gets its first index.
+/// A directory with segments or storages has this version until it gets its first index.
 pub(crate) const FORMAT_WITHOUT_INDEXES: u32 = 2;
 
-/// A folder has this version, and older servers open it, until it gets its first segment, storage or index.
+/// A new directory has this version, which older servers can open, until it gets its first segment, storage or index.
 const FORMAT_WITHOUT_SEGMENTS: u32 = 1;
 
-/// A column family: one kind of record of all tables.
+/// A RocksDB column family. Each holds one kind of record for all tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
     /// Live rows in commit order.
     Rows,
-    /// Where the row of a primary key is, and the entries of indexes.
+    /// Primary key entries, which map a key to its row's sequence number, and secondary index entries.
     Keys,
-    /// What was deleted.
+    /// Tombstones of deleted rows.
     Tombstones,
     /// Rows of STREAM tables in time buckets.
     Stream,
-    /// Answers of repeatable requests.
+    /// Stored responses of idempotent requests.
     Requests,
     /// Catalog, users, settings and counters.
     Meta,
@@ -68,7 +68,7 @@ impl Family {
         Self::Meta,
     ];
 
-    /// The name on disk.
+    /// Returns the family's name on disk.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -82,17 +82,17 @@ impl Family {
     }
 }
 
-/// Memory and file limits. The default suits a small server: caches fill only with use.
+/// Memory and file limits for RocksDB. The defaults suit a small server, and caches grow only as they are used.
 #[derive(Clone, Copy, Debug)]
 pub struct StoreOptions {
-    /// Blocks, filters and indexes of files.
+    /// The size of the cache for the data, filter and index blocks of SST files.
     pub block_cache_bytes: usize,
-    /// Rows that are not in files yet, of all families together.
+    /// The total size of the memtables of all column families.
     pub write_buffer_bytes: usize,
-    /// Log that a start may have to replay.
+    /// The maximum size of the write-ahead log, which a restart may have to replay.
     pub wal_bytes_max: u64,
     pub open_files_max: i32,
-    /// Threads that flush and compact.
+    /// The number of threads for RocksDB's flushes and compactions.
     pub background_jobs: i32,
 }
 
@@ -108,7 +108,7 @@ impl Default for StoreOptions {
     }
 }
 
-/// What storage occupies.
+/// The memory and disk usage of the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatistics {
     pub memtable_bytes: u64,
@@ -117,33 +117,33 @@ pub struct StoreStatistics {
     pub file_bytes: u64,
     pub live_file_bytes: u64,
     pub pending_compaction_bytes: u64,
-    /// Estimates.
+    /// The row count. It and the following three counts are RocksDB's estimates.
     pub rows: u64,
     pub keys: u64,
     pub tombstones: u64,
     pub stream_rows: u64,
-    /// Snapshots that are held.
+    /// The number of open snapshots.
     pub snapshots: u64,
 }
 
-/// Lets the cache's table grow with its entries, which are of all sizes.
+/// An entry size of 0 lets the cache's hash table grow as needed, because entries vary widely in size.
 const ENTRY_BYTES_UNKNOWN: usize = 0;
 
-/// Called with each key and value of a scan.
+/// A callback that receives each key and value of a scan.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
 
 /// A key and its value.
 pub type Entry = (Vec<u8>, Vec<u8>);
 
-/// Something that keys can be read from: a [`Batch`] or a [`Snapshot`].
+/// A source of keys and values: a [`Batch`] or a [`Snapshot`].
 pub trait Reader {
-    /// False as long as the database has the format without segments.
+    /// Returns false while the database is in the format that predates segments.
     fn may_have_segments(&self) -> bool;
 
-    /// The value of one key.
+    /// Returns the value of a key.
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Error>;
 
-    /// What `read` makes of the value of one key, where it lies if possible.
+    /// Passes the value of a key to `read`, without copying it if possible.
     fn read<T>(
         &self,
         family: Family,
@@ -153,11 +153,11 @@ pub trait Reader {
         self.get(family, key)?.map(|value| read(&value)).transpose()
     }
 
-    /// Visits the keys of a range in rising order until the visitor breaks.
+    /// Visits the keys in a range in ascending order until the visitor breaks.
     fn scan(&self, family: Family, range: Range<&[u8]>, visit: &mut Visit<'_>)
     -> Result<(), Error>;
 
-    /// The first key of a range with its value.
+    /// Returns the first key in a range with its value.
     fn first(&self, family: Family, range: Range<&[u8]>) -> Result<Option<Entry>, Error> {
         let mut found = None;
         self.scan(family, range, &mut |key, value| {
@@ -174,13 +174,14 @@ pub struct Store {
     inner: Arc<Inner>,
 }
 
+/// The state that a store shares with its batches and snapshots.
 pub(crate) struct Inner {
     pub(crate) database: Database,
     cache: Cache,
-    /// `None` for a database that is in memory or only read.
+    /// The `SYNCED` file. `None` if the database is in memory or read-only.
     synced: Option<SyncedMark>,
     files: OnceLock<Files>,
-    /// True before any snapshot has a segment. While it is false, nobody needs to look for one.
+    /// Set before any snapshot can contain a segment. While it is false, readers skip looking for segments.
     pub(crate) may_have_segments: AtomicBool,
 }
 
@@ -203,31 +204,32 @@ impl Inner {
 }
 
 impl Store {
-    /// Opens the database in `dir`, which is made if missing.
+    /// Opens the database in `dir`, creating the directory if it is missing.
     ///
     /// # Errors
     ///
-    /// [`Error::DamagedLog`], [`Error::ShortLog`] or [`Error::MissingLog`] if acknowledged commits cannot be read any more:
-    /// [`recover`](Self::recover) opens it without them.
+    /// [`Error::CorruptLog`], [`Error::ShortLog`] or [`Error::MissingLog`] if acknowledged commits can no longer be
+    /// read. [`recover`](Self::recover) opens the database without them.
     pub fn open(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         check_files(dir)?;
         Self::check_log(dir, options)?;
         Self::open_in(dir, options, &database_options(options))
     }
 
-    /// Refuses a log that has lost synced commits. Changes nothing on the disk, so that a copy can still mend it.
+    /// Fails if the write-ahead log has lost synced commits. Changes nothing on disk, so that the log can still be
+    /// restored from a copy.
     fn check_log(dir: &Path, options: &StoreOptions) -> Result<(), Error> {
         let synced = SyncedMark::read(dir).map_err(|source| folder_error(dir, source))?;
         let log = wal::inspect(dir).map_err(|source| folder_error(dir, source))?;
         if log.damage.is_none() && log.last_sequence >= synced {
             return Ok(());
         }
-        // What the log lacks may be in the other files.
+        // Commits that are missing from the log may already be in SST files.
         let replayed = Self::open_read_only(dir, options)?;
         let is_short = replayed.inner.database.latest_sequence_number() < synced;
         if let Some(damage) = log.damage {
             let at_risk = meta::AT_RISK.get(&replayed.snapshot(), &meta::Whole)?;
-            // When the machine dies, parts of what was not synced may reach the disk without what is before them.
+            // When the machine crashes, unsynced writes can reach the disk out of order and leave holes in the log.
             let was_at_risk = match at_risk.unwrap_or_default() {
                 AtRisk::Nothing => false,
                 AtRisk::Streams | AtRisk::Everything => !damage.was_synced,
@@ -247,14 +249,14 @@ impl Store {
         Ok(())
     }
 
-    /// Opens the database in `dir` up to the first damage of its log. What follows that is lost, and the log is gone
-    /// afterwards. If a part of the log is missing, all of it is lost.
+    /// Opens the database in `dir`, replaying its write-ahead log up to the first corruption. Later commits are lost,
+    /// and the log is removed. If a log file is missing, the whole log is discarded.
     pub fn recover(dir: &Path, options: &StoreOptions) -> Result<Self, Error> {
         let mut settings = database_options(options);
         let opened = check_files(dir).and_then(|()| Self::open_in(dir, options, &settings));
         let store = match opened {
             Err(Error::MissingLog { .. }) => {
-                // RocksDB would go on with the next log as if nothing had been in between.
+                // RocksDB would otherwise continue with the next log file and ignore the gap.
                 wal::remove(dir).map_err(|source| folder_error(dir, source))?;
                 settings.set_track_and_verify_wals_in_manifest(false);
                 Self::open_in(dir, options, &settings)?
@@ -291,7 +293,7 @@ impl Store {
         }
     }
 
-    /// Says where segments are. Only the first call counts.
+    /// Configures the storages that hold segments. Only the first call has an effect.
     #[must_use]
     pub fn with_files(self, options: FileOptions) -> Self {
         self.inner.files.get_or_init(|| Files::new(options));
@@ -302,7 +304,7 @@ impl Store {
         self.inner.files()
     }
 
-    /// `None` for a database in memory.
+    /// Returns the database directory, or `None` for an in-memory database.
     pub(crate) fn directory(&self) -> Option<&Path> {
         let Inner {
             database, synced, ..
@@ -310,7 +312,7 @@ impl Store {
         synced.as_ref().map(|_| database.path())
     }
 
-    /// A database that is gone when it is closed. For tests.
+    /// Opens an in-memory database for tests.
     pub fn open_in_memory() -> Result<Self, Error> {
         let dir = Path::new("/kalam");
         let env = Env::mem_env().map_err(|source| Error::Open {
@@ -354,14 +356,14 @@ impl Store {
         }
     }
 
-    /// An empty batch. It reads the newest state of the database, so only the one writer of the store uses it, and whoever
-    /// has keys to itself.
+    /// Returns an empty batch. A batch reads the latest state of the database, so only the store's single writer may
+    /// use one, or code that has exclusive use of the keys it writes.
     #[must_use]
     pub fn batch(&self) -> Batch {
         Batch::new(Arc::clone(&self.inner))
     }
 
-    /// Pins the state of the database as it is now.
+    /// Returns a snapshot of the current state of the database.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::new(Arc::clone(&self.inner))
@@ -376,7 +378,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes what is in memory to files, so that the next start has no log to replay.
+    /// Flushes the memtables to SST files, so that the next start has no log to replay.
     pub fn flush(&self) -> Result<(), Error> {
         let families = Family::ALL.map(|family| self.inner.family(family));
         let mut options = FlushOptions::new();
@@ -387,7 +389,7 @@ impl Store {
             .map_err(Error::from_write)
     }
 
-    /// Gives the disk back that rows of a slice took before they went cold. Blocks.
+    /// Reclaims the disk space that a slice's rows used before they were flushed to the cold tier. Blocks.
     pub fn compact_rows(&self, slice: &Slice, until: SeqId) {
         let (family, end) = (self.inner.family(Family::Rows), slice.seq_key(until));
         self.inner
@@ -395,13 +397,13 @@ impl Store {
             .compact_range_cf(family, Some(slice.prefix()), Some(end));
     }
 
-    /// RocksDB's number of the newest commit.
+    /// Returns RocksDB's sequence number of the latest commit.
     #[must_use]
     pub fn sequence(&self) -> u64 {
         self.inner.database.latest_sequence_number()
     }
 
-    /// Whether somebody still reads a state from before that number.
+    /// Returns whether a snapshot older than this RocksDB sequence number is still open.
     pub fn has_snapshot_before(&self, sequence: u64) -> Result<bool, Error> {
         let oldest = self
             .inner
@@ -449,11 +451,12 @@ fn open_database(
     Ok((database, cache))
 }
 
-/// What the file `CURRENT` says until the first start has made a log.
+/// The contents of the file `CURRENT` until the first start has created a log.
 const FIRST_MANIFEST: &[u8] = b"MANIFEST-000001\n";
 
-/// Makes the folder if it is missing. One that has lost files is refused while everything else is still there: RocksDB
-/// takes it for empty without `CURRENT` and clears it, and takes a missing log for one without commits.
+/// Creates the directory if it is missing, and rejects one that has lost files before RocksDB can do more damage.
+/// Without `CURRENT`, RocksDB treats the directory as empty and clears it. It also treats a missing log as an empty
+/// one.
 fn check_files(dir: &Path) -> Result<(), Error> {
     let folder = |source| folder_error(dir, source);
     std::fs::create_dir_all(dir).map_err(folder)?;
@@ -467,13 +470,13 @@ fn check_files(dir: &Path) -> Result<(), Error> {
     match std::fs::read(dir.join("CURRENT")) {
         Ok(manifest) if !has_logs && manifest != FIRST_MANIFEST => Err(Error::MissingLog { path }),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(folder(error)),
-        // A first start makes it before the first of those.
+        // The first start creates `CURRENT` before any log or SST file.
         Err(_) if has_logs || has_tables => Err(Error::Incomplete { path }),
         _ => Ok(()),
     }
 }
 
-/// Unlike the LRU cache it takes no lock for a hit.
+/// Creates the block cache. Unlike the LRU cache, the HyperClockCache takes no lock on a hit.
 fn cache(options: &StoreOptions) -> Cache {
     Cache::new_hyper_clock_cache(options.block_cache_bytes, ENTRY_BYTES_UNKNOWN)
 }
@@ -498,16 +501,16 @@ fn database_options(options: &StoreOptions) -> Options {
     settings.set_max_subcompactions(1);
     settings.set_bytes_per_sync(1 << 20);
     settings.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
-    // All families together: else a row would be in files while its key is in an old log only, and damage there would
-    // part them.
+    // Flush all column families together. Otherwise a row could be in an SST file while its key is only in an old log,
+    // and corruption of that log would separate them.
     settings.set_atomic_flush(true);
-    // A closed log that is still needed cannot be missing or become shorter without a word.
+    // Detect when a closed log that is still needed is missing or truncated.
     settings.set_track_and_verify_wals_in_manifest(true);
-    // An idle server does nothing: no periodic statistics.
+    // Turn off periodic statistics, so that an idle server does no work.
     settings.set_stats_dump_period_sec(0);
     settings.set_stats_persist_period_sec(0);
     settings.set_skip_stats_update_on_db_open(true);
-    // One writer: nothing to yield to, and no cost of concurrent memtables.
+    // There is only one writer, so yielding and concurrent memtables would be pure overhead.
     settings.set_allow_concurrent_memtable_write(false);
     settings.set_enable_write_thread_adaptive_yield(false);
     settings.set_info_logger(InfoLogger::new_callback_logger(
@@ -515,15 +518,15 @@ fn database_options(options: &StoreOptions) -> Options {
         |level, message| match level {
             LogLevel::Error | LogLevel::Fatal => tracing::error!(target: "rocksdb", "{message}"),
             LogLevel::Warn => tracing::warn!(target: "rocksdb", "{message}"),
-            // Above every level comes a list of all options, thousands of lines.
+            // The header level logs every option, which is thousands of lines.
             _ => tracing::trace!(target: "rocksdb", "{message}"),
         },
     ));
     settings
 }
 
-/// Every how many keys of a block one is whole. A read by key goes through half as many, so RocksDB's own 16 costs more
-/// than the little disk that it saves.
+/// The number of keys between restart points in a block. A point read steps through half this many keys on average, so
+/// RocksDB's default of 16 costs more time than the little disk space it saves.
 const RESTART_INTERVAL: i32 = 8;
 
 fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Options {
@@ -532,8 +535,8 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Index and filter of a file are whole, about 2 bytes a row. Partitions of them save memory only where all together
-    // outgrow the cache, with tens of millions of rows, and cost each read by key a tenth of its instructions.
+    // Index and filter blocks are not partitioned, and take about 2 bytes per row. Partitioning saves memory only once
+    // they outgrow the cache, at tens of millions of rows, and adds a tenth to the instructions of every point read.
     blocks.set_format_version(6);
     blocks.set_block_restart_interval(RESTART_INTERVAL);
     let mut settings = Options::default();
@@ -543,20 +546,20 @@ fn family_options(family: Family, options: &StoreOptions, cache: &Cache) -> Opti
     settings.set_target_file_size_base(32 << 20);
     match family {
         Family::Keys => {
-            // Every INSERT asks for a key that is not there.
+            // Every INSERT looks up a key that does not exist yet.
             blocks.set_bloom_filter(10.0, false);
             blocks.set_whole_key_filtering(true);
             settings.set_memtable_whole_key_filtering(true);
             settings.set_memtable_prefix_bloom_ratio(0.02);
         }
-        // A new user name or request id is looked for before it is made.
+        // A new user name or request id is looked up before it is stored.
         Family::Requests | Family::Meta => {
             blocks.set_bloom_filter(10.0, false);
             blocks.set_whole_key_filtering(true);
         }
         Family::Rows => {
             blocks.set_block_size(8 << 10);
-            // Rows are read by key from files too, and need not be looked for in memory then.
+            // The memtable filter lets a point read of a row in an SST file skip searching the memtable.
             settings.set_memtable_whole_key_filtering(true);
             settings.set_memtable_prefix_bloom_ratio(0.02);
         }
@@ -574,11 +577,12 @@ pub(crate) fn folder_error(dir: &Path, source: io::Error) -> Error {
     }
 }
 
-/// RocksDB tells a held lock, unknown families and missing logs by text only.
+/// Classifies an error from opening. RocksDB reports a held lock, unknown column families and missing logs only in its
+/// message text.
 fn open_error(dir: &Path, source: rocksdb::Error) -> Error {
     let path = dir.to_owned();
     let text = source.as_ref();
-    // By another process, or by this one.
+    // The lock is held by another process, or by this one.
     if text.contains("/LOCK: Resource temporarily unavailable")
         || text.contains("lock hold by current process")
     {

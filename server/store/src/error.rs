@@ -1,4 +1,4 @@
-//! What can go wrong in storage.
+//! Errors from the store.
 
 use std::path::PathBuf;
 
@@ -65,7 +65,7 @@ pub enum Error {
     Files(#[from] kalam_segment::Error),
     #[error("the store was not told where its segments are")]
     NoFiles,
-    /// What the filter of a scan said, for whoever made the filter.
+    /// An error from a scan's filter, passed back to the code that supplied the filter.
     #[error("a filter failed")]
     Filter(#[source] crate::slice::FilterError),
     #[error("RocksDB rejected an option: {message}")]
@@ -81,10 +81,10 @@ pub enum Error {
         what: &'static str,
         detail: &'static str,
     },
-    /// Readers take their snapshot before the catalog, so that every version which its rows can have is known.
+    /// Readers take their snapshot before reading the catalog, so every schema version of its rows should be known.
     #[error("table {table} has rows of schema version {version}, which does not exist")]
     UnknownSchema { table: u32, version: u32 },
-    /// The row was not coerced to the table's columns before.
+    /// The caller did not coerce the row to the table's column types.
     #[error("value does not have the type of column '{column}'")]
     RowMismatch { column: String },
     #[error("row has {given} values for {expected} columns")]
@@ -94,7 +94,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The code under which clients learn of this.
+    /// Returns the error code that clients receive.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -129,7 +129,7 @@ impl Error {
         Self::Corrupt { what, detail }
     }
 
-    /// RocksDB reports a full disk as an I/O error with the text of `ENOSPC` or `EDQUOT`.
+    /// Classifies a write error. RocksDB reports a full disk as an I/O error with the text of `ENOSPC` or `EDQUOT`.
     pub(crate) fn from_write(source: rocksdb::Error) -> Self {
         let text = source.as_ref();
         if text.contains("No space left on device") || text.contains("Disk quota exceeded") {

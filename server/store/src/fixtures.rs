@@ -1,5 +1,7 @@
-//! Bytes written by released versions stay readable (I11): `fixtures/vN/` holds them as lines of name and hexadecimal
-//! bytes. `KALAM_WRITE_FIXTURES=1` writes those of the current version; only what is new may change.
+//! Tests that bytes written by released versions stay readable (I11). The files in `fixtures/vN/` have one line per
+//! fixture, with a name and hexadecimal bytes.
+//!
+//! `KALAM_WRITE_FIXTURES=1` regenerates the fixtures of the current version. Only new entries may change.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -44,7 +46,7 @@ fn read(file: &str) -> Lines {
     text.lines().map(parse).collect()
 }
 
-/// The committed lines, which must be what the current version writes.
+/// Returns the checked-in fixtures, after asserting that they equal what the current version writes.
 fn committed(file: &str, written: &Lines) -> Lines {
     if std::env::var_os("KALAM_WRITE_FIXTURES").is_some() {
         let mut text = String::new();
@@ -63,7 +65,7 @@ fn committed(file: &str, written: &Lines) -> Lines {
     lines
 }
 
-/// One value of each type, with its name.
+/// Returns a named sample value of each type.
 fn samples() -> Vec<(&'static str, DataType, Value)> {
     let decimal = |text: &str| Value::Decimal(text.parse().unwrap());
     let of = |precision, scale| DataType::Decimal { precision, scale };
@@ -104,7 +106,7 @@ fn samples() -> Vec<(&'static str, DataType, Value)> {
     ]
 }
 
-/// The table of the fixtures, in two versions.
+/// Returns two schema versions of the fixture table.
 fn versions() -> (TableDef, TableDef) {
     let types: Vec<_> = samples()
         .iter()
@@ -183,7 +185,7 @@ fn i11_primary_keys_of_the_first_release_are_readable() {
     }
 }
 
-/// Keys and values of all families after some writes: the layouts as a whole.
+/// Checks the overall layout: the keys and values of all column families after a few writes.
 #[test]
 fn i11_families_of_the_first_release_are_laid_out_the_same() {
     let store = Store::open_in_memory().unwrap();

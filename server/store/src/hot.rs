@@ -1,4 +1,4 @@
-//! Live rows by sequence number, the index of their keys, and what is kept of deleted ones.
+//! The hot tier: live rows by sequence number, their primary key entries, and tombstones of deleted rows.
 
 use std::ops::{Bound, ControlFlow, Deref, RangeBounds};
 
@@ -13,7 +13,7 @@ use crate::key::{self, Slice};
 use crate::slice::Permitted;
 use crate::snapshot::{Cursor, Item, Snapshot};
 
-/// First byte of the values of `keys` and `tombstones`.
+/// The first byte of every value in `keys` and `tombstones`.
 const VERSION: u8 = 1;
 
 /// The order of a scan.
@@ -23,46 +23,46 @@ pub enum Direction {
     Reverse,
 }
 
-/// What is kept of a deleted row.
+/// The record of a deleted row, kept so that resuming subscribers learn of the delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tombstone {
-    /// Position of the delete.
+    /// The sequence number of the delete.
     pub seq: SeqId,
-    /// Position of the version that was deleted.
+    /// The sequence number of the deleted row version.
     pub old_seq: SeqId,
     pub key: RowKey,
 }
 
-/// What a table occupies in hot storage.
+/// The size of a table in the hot tier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableStatistics {
     pub rows: u64,
-    /// Keys and rows before compression.
+    /// The size of keys and rows before compression.
     pub bytes: u64,
-    /// Slices that have rows.
+    /// The number of slices that have rows.
     pub scopes: u64,
 }
 
-/// Where the row of a key is, if there is one.
+/// Returns the sequence number of the live row with this key, if there is one.
 pub fn live_seq(reader: &impl Reader, slice: &Slice, key: &RowKey) -> Result<Option<SeqId>, Error> {
     reader.read(Family::Keys, &slice.index_key(key), decode_seq)
 }
 
-/// Keys between two bounds, by their encoding or the beginning of it.
+/// A range of keys. Each bound is an encoded key or a prefix of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyRange {
     from: Vec<u8>,
-    /// Not included; none if there is no upper bound.
+    /// The exclusive upper bound, if there is one.
     to: Option<Vec<u8>>,
 }
 
 impl KeyRange {
-    /// Keys that begin with this, or come after those that do.
+    /// Restricts the range to keys that start with `prefix` or sort after it.
     pub fn at_least(&mut self, beginning: &RowKey) {
         self.raise(beginning.0.clone());
     }
 
-    /// Keys that come after those that begin with this.
+    /// Restricts the range to keys that sort after all keys starting with `prefix`.
     pub fn above(&mut self, beginning: &RowKey) {
         match key::after_prefix(&beginning.0) {
             Some(from) => self.raise(from),
@@ -70,19 +70,19 @@ impl KeyRange {
         }
     }
 
-    /// Keys that come before those that begin with this.
+    /// Restricts the range to keys that sort before all keys starting with `prefix`.
     pub fn below(&mut self, beginning: &RowKey) {
         self.lower(beginning.0.clone());
     }
 
-    /// Keys that begin with this, or come before those that do.
+    /// Restricts the range to keys that start with `prefix` or sort before it.
     pub fn at_most(&mut self, beginning: &RowKey) {
         if let Some(to) = key::after_prefix(&beginning.0) {
             self.lower(to);
         }
     }
 
-    /// First key, and the key after the last one, where all begin with `prefix`.
+    /// Returns the inclusive start and exclusive end of the range, with `prefix` prepended.
     pub(crate) fn under(&self, prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let to = match &self.to {
             Some(to) => key::joined(prefix, to),
@@ -104,7 +104,7 @@ impl KeyRange {
     }
 }
 
-/// Keys of a range whose rows have one of these seqs, at most `limit`, in order.
+/// Returns up to `limit` keys in `range` whose rows have a sequence number in `seqs`, in key order.
 pub fn keys_of_seqs(
     reader: &impl Reader,
     slice: &Slice,
@@ -128,12 +128,12 @@ pub fn keys_of_seqs(
     Ok(found)
 }
 
-/// The bytes of a live row.
+/// Returns the bytes of a live row.
 pub fn get(reader: &impl Reader, slice: &Slice, seq: SeqId) -> Result<Option<Vec<u8>>, Error> {
     reader.get(Family::Rows, &slice.seq_key(seq))
 }
 
-/// What `decode` makes of the bytes of a live row.
+/// Passes the bytes of a live row to `decode`.
 pub fn read<T>(
     reader: &impl Reader,
     slice: &Slice,
@@ -143,7 +143,7 @@ pub fn read<T>(
     reader.read(Family::Rows, &slice.seq_key(seq), decode)
 }
 
-/// The bytes of several live rows, in the order of `seqs`.
+/// Returns the bytes of several live rows, in the order of `seqs`.
 pub fn get_many<'a>(
     snapshot: &'a Snapshot,
     slice: &Slice,
@@ -153,7 +153,7 @@ pub fn get_many<'a>(
     snapshot.get_many(Family::Rows, &keys)
 }
 
-/// Adds a row. The caller has checked that its key is free.
+/// Inserts a row. The caller must have checked that its key is unused.
 pub fn insert(batch: &mut Batch, slice: &Slice, seq: SeqId, key: &RowKey, row: Vec<u8>) {
     put(batch, slice, seq, slice.index_key(key), row);
 }
@@ -163,12 +163,12 @@ fn put(batch: &mut Batch, slice: &Slice, seq: SeqId, index_key: Vec<u8>, row: Ve
     batch.put(Family::Keys, index_key, encode_seq(seq));
 }
 
-/// Makes a key lead to a row of a segment.
+/// Writes the primary key entry for a row that is in a segment.
 pub(crate) fn put_key(batch: &mut Batch, slice: &Slice, key: &RowKey, seq: SeqId) {
     batch.put(Family::Keys, slice.index_key(key), encode_seq(seq));
 }
 
-/// Adds a row if its key is free; says whether it was.
+/// Inserts a row unless its key is taken. Returns whether it was inserted.
 pub fn insert_new(
     batch: &mut Batch,
     slice: &Slice,
@@ -184,7 +184,7 @@ pub fn insert_new(
     Ok(is_free)
 }
 
-/// Puts a new version in the place of one of the same key.
+/// Replaces a row version with a new one that has the same key.
 pub fn replace(
     batch: &mut Batch,
     slice: &Slice,
@@ -204,14 +204,14 @@ pub fn remove(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqI
     bury(batch, slice, old_seq, delete_seq, key);
 }
 
-/// Leaves a tombstone. The key of a row without one is empty.
+/// Writes a tombstone. For a table without a primary key, `key` is empty.
 pub fn bury(batch: &mut Batch, slice: &Slice, old_seq: SeqId, delete_seq: SeqId, key: &RowKey) {
     let mut value = encode_seq(old_seq);
     value.extend_from_slice(&key.0);
     batch.put(Family::Tombstones, slice.seq_key(delete_seq), value);
 }
 
-/// The first tombstones of a slice with sequence numbers in a range, in order, at most `limit`.
+/// Returns the first `limit` tombstones of a slice in a range of sequence numbers, in order.
 pub fn tombstones(
     reader: &impl Reader,
     slice: &Slice,
@@ -230,13 +230,14 @@ pub fn tombstones(
     Ok(found)
 }
 
-/// What one purge removes at most: all writers wait for it. If it removed that much, there may be more.
+/// The maximum number of keys that one purge removes, because all writers wait for it. A purge that reaches the limit
+/// may have more to remove.
 pub const PURGE_KEYS_MAX: usize = 10_000;
 
-/// Scopes that one purge goes through at most: each is a search.
+/// The maximum number of scopes in one purge, because each costs a seek.
 pub const PURGE_SCOPES_MAX: usize = 1_000;
 
-/// The scopes of a table that have tombstones below a sequence number.
+/// Returns the scopes of a table that have tombstones below a sequence number.
 pub fn scopes_with_tombstones(
     snapshot: &Snapshot,
     table: TableNumber,
@@ -259,7 +260,7 @@ pub fn scopes_with_tombstones(
     Ok(scopes)
 }
 
-/// Removes the first tombstones of a slice below a sequence number, at most `limit`; says how many.
+/// Removes up to `limit` of a slice's oldest tombstones below a sequence number, and returns the number removed.
 pub fn purge_tombstones(
     batch: &mut Batch,
     slice: &Slice,
@@ -273,7 +274,7 @@ pub fn purge_tombstones(
     Ok(old.len())
 }
 
-/// Removes every row, key, tombstone and stream row of a table, in the slots that have some.
+/// Removes every row, key, tombstone and stream row of a table. Slots without data are skipped.
 pub fn drop_table(batch: &mut Batch, table: TableNumber) -> Result<(), Error> {
     for family in [
         Family::Rows,
@@ -286,7 +287,7 @@ pub fn drop_table(batch: &mut Batch, table: TableNumber) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes all keys of a family that carry the number.
+/// Removes all keys with this table or index number from a column family.
 pub(crate) fn drop_number(
     batch: &mut Batch,
     family: Family,
@@ -307,7 +308,7 @@ pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
     Ok(())
 }
 
-/// Counts a table's rows, of one family, by reading them all.
+/// Computes a table's statistics in one column family by reading all its rows.
 pub fn table_statistics(
     reader: &impl Reader,
     family: Family,
@@ -338,10 +339,10 @@ pub fn table_statistics(
     Ok(statistics)
 }
 
-/// Called with each row of a table.
+/// A callback that receives each row of a table.
 pub type VisitRow<'a> = dyn FnMut(SeqId, &[u8]) -> Result<ControlFlow<()>, Error> + 'a;
 
-/// Shows every row of a table, whatever its scope, until `visit` breaks. For checks before ALTER.
+/// Visits every row of a table, across all scopes, until `visit` breaks. Used for the checks before ALTER.
 pub fn visit_table(
     reader: &impl Reader,
     family: Family,
@@ -364,7 +365,7 @@ pub fn visit_table(
     Ok(())
 }
 
-/// Finds the slots in which a table has keys, skipping the others.
+/// An iterator over the slots in which a table has keys. It seeks past the others.
 pub(crate) struct Slots {
     family: Family,
     table: TableNumber,
@@ -396,7 +397,7 @@ impl Slots {
                 self.next = slot.0 + 1;
                 return Ok(Some(slot));
             }
-            // The key found is another table's: either before ours in a later slot, or after ours.
+            // The key belongs to another table. If that table sorts before ours, this slot may still contain our keys.
             self.next = if table < self.table {
                 slot.0
             } else {
@@ -407,30 +408,30 @@ impl Slots {
     }
 }
 
-/// Entries of one family in order, read as far as asked for.
+/// A lazy, ordered scan over a key range in one column family.
 struct Walk {
     cursor: Cursor,
     direction: Direction,
     position: Position,
 }
 
-/// Where a walk stands.
+/// The state of a [`RangeScan`].
 enum Position {
-    /// Before its first entry, which is found from this key.
+    /// Not started. The first entry is found by seeking to this key.
     Start(Vec<u8>),
     Entry,
     End,
 }
 
 impl Walk {
-    /// From the key `from` up to `to`, which is not included.
+    /// Creates a scan from the key `from` up to, but excluding, `to`.
     fn new(
         snapshot: &Snapshot,
         family: Family,
         (from, to): (Vec<u8>, Vec<u8>),
         direction: Direction,
     ) -> Self {
-        // A range that ends before it begins is empty.
+        // A range that ends before it starts is empty.
         let to = to.max(from.clone());
         let cursor = snapshot.cursor(family, &from..&to);
         let start = match direction {
@@ -462,7 +463,7 @@ impl Walk {
     }
 }
 
-/// The live rows of a slice in sequence order, read as far as asked for.
+/// A lazy scan over a slice's hot rows in sequence number order.
 pub struct Scan(Walk);
 
 impl Scan {
@@ -487,7 +488,7 @@ impl Scan {
     }
 }
 
-/// The seqs that keys or index entries lead to, in their order, read as far as asked for.
+/// A lazy scan over primary key or index entries in key order. It yields their sequence numbers.
 pub(crate) struct KeyScan {
     walk: Walk,
     prefix_bytes: usize,
@@ -503,7 +504,7 @@ impl KeyScan {
         }
     }
 
-    /// Leaves out what the permit does not admit.
+    /// Makes the scan skip the entries that policies hide.
     pub fn within(self, permitted: Option<Permitted>) -> Self {
         Self { permitted, ..self }
     }
@@ -534,7 +535,7 @@ impl Iterator for KeyScan {
     }
 }
 
-/// First key, and the key after the last one.
+/// Returns the inclusive start key and exclusive end key for a range of sequence numbers.
 pub(crate) fn seq_bounds(slice: &Slice, seqs: impl RangeBounds<SeqId>) -> (Vec<u8>, Vec<u8>) {
     let end = || key::prefix_end(slice.prefix());
     let after = |seq: SeqId| {

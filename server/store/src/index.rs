@@ -1,7 +1,9 @@
-//! The entries of secondary indexes. All of them are in RocksDB, beside the primary keys, wherever their rows lie.
+//! Secondary index entries. They are stored in RocksDB next to the primary key entries, whether their rows are hot or
+//! cold.
 //!
-//! Every live row has an entry with its seq (I15). An entry whose seq is not that of its key counts for nothing: `apply` cannot
-//! read a cold row to find its old entry.
+//! Every live row has an entry with its sequence number (I15). An entry whose sequence number differs from that of its
+//! primary key is stale and is ignored. Stale entries exist because `apply` cannot read a cold row to find its old
+//! entry.
 
 use std::ops::ControlFlow;
 
@@ -15,10 +17,10 @@ use crate::error::Error;
 use crate::hot;
 use crate::key::{self, Slice};
 
-/// Longest indexed values of one row in their encoded form.
+/// The maximum encoded size of one row's indexed values.
 pub const VALUES_BYTES_MAX: usize = key::KEY_BYTES_MAX;
 
-/// The indexed values of a row of `table`.
+/// Encodes the indexed values of a row of `table`.
 #[must_use]
 pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
     let mut values = IndexValues {
@@ -32,12 +34,12 @@ pub fn values_of(index: &IndexDef, table: &TableDef, row: &Row) -> IndexValues {
     values
 }
 
-/// Removes the entries of all slices.
+/// Removes an index's entries from all slices.
 pub fn drop_index(batch: &mut Batch, index: IndexNumber) -> Result<(), Error> {
     hot::drop_number(batch, Family::Keys, TableNumber(index.0))
 }
 
-/// What one slice has in one index.
+/// The entries of one index in one slice.
 pub struct Entries<'a> {
     slice: &'a Slice,
     prefix: Vec<u8>,
@@ -66,7 +68,7 @@ impl<'a> Entries<'a> {
         batch.delete(Family::Keys, self.stored_key(values, key));
     }
 
-    /// Removes an entry, unless that of a newer version has taken its place.
+    /// Removes an entry, unless the entry of a newer row version has overwritten it.
     pub fn remove_version(&self, batch: &mut Batch, entry: &IndexEntry) -> Result<(), Error> {
         let key = self.stored_key(&entry.values, &entry.key);
         if batch.read(Family::Keys, &key, |value| Ok(hot::split_seq(value)?.0))? == Some(entry.seq)
@@ -80,11 +82,12 @@ impl<'a> Entries<'a> {
         batch.delete_used_range(Family::Keys, key::prefix_range(&self.prefix))
     }
 
+    /// Returns whether the entry refers to the live version of its row.
     pub fn counts(&self, reader: &impl Reader, entry: &IndexEntry) -> Result<bool, Error> {
         Ok(hot::live_seq(reader, self.slice, &entry.key)? == Some(entry.seq))
     }
 
-    /// The first entry with these values that counts, among those that `is_meant` takes.
+    /// Returns the first live entry that has these values and satisfies `predicate`.
     pub fn find(
         &self,
         reader: &impl Reader,
@@ -104,7 +107,7 @@ impl<'a> Entries<'a> {
         Ok(found)
     }
 
-    /// The next `limit` entries, whether they count or not.
+    /// Returns the next `limit` entries, including stale ones.
     pub fn page(
         &self,
         reader: &impl Reader,
@@ -135,7 +138,7 @@ impl<'a> Entries<'a> {
         [&self.prefix[..], &values.bytes, &key.0].concat()
     }
 
-    /// What is stored does not say whether the values are exclusive.
+    /// Decodes an entry. `is_exclusive` is not stored, so it is always false in the result.
     fn decode(&self, key: &[u8], value: &[u8]) -> Result<IndexEntry, Error> {
         let (rest, (seq, key_bytes)) = (&key[self.prefix.len()..], hot::split_seq(value)?);
         let (values, key) = split_entry(rest, key_bytes)?;
@@ -150,7 +153,8 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// The indexed values and the primary key of an entry. `key_bytes` is what follows the seq in its value.
+/// Splits an entry into its indexed values and its primary key. `key_bytes` is the key length that follows the sequence
+/// number in the entry's value.
 pub(crate) fn split_entry<'a>(
     entry: &'a [u8],
     key_bytes: &[u8],

@@ -1,4 +1,4 @@
-//! Key bytes: all layouts of all families, and primary keys whose byte order is the order of their values.
+//! The key layouts of all column families, and the order-preserving encoding of primary keys.
 //!
 //! ```text
 //! rows        slot | table | scope | seq                              -> row
@@ -7,12 +7,12 @@
 //! tombstones  slot | table | scope | delete seq                       -> version | old seq | primary key
 //! stream      slot | table | bucket width | bucket | scope | seq      -> row
 //! requests    slot | 1 | user | request id                            -> record
-//!             slot | 2 | time | user | request id                     -> nothing; finds what is old
+//!             slot | 2 | time | user | request id                     -> empty; indexes by time
 //! meta        space | key of the record                               -> record
 //! ```
 //!
-//! Numbers are big-endian, signed ones with the sign bit flipped. Text ends with `00 01`, a zero byte inside it is
-//! `00 ff`: no encoded value is the beginning of another one.
+//! Numbers are big-endian, and signed numbers have their sign bit flipped. A string ends with `00 01`, and a zero byte
+//! inside it is escaped as `00 ff`. No encoded value is therefore a prefix of another.
 
 use std::ops::Range;
 
@@ -40,7 +40,7 @@ const INDEXED_NULL: u8 = 2;
 const REQUEST_RECORD: u8 = 1;
 const REQUEST_TIME: u8 = 2;
 
-/// The slice of a table that one scope owns: the common beginning of all its keys.
+/// A slice, which is one scope's rows of one table. It holds the prefix that all keys of the slice share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slice {
     slot: Slot,
@@ -68,7 +68,7 @@ impl Slice {
         }
     }
 
-    /// Whose the folder is.
+    /// Returns the slice that a directory belongs to.
     #[must_use]
     pub fn of(folder: &SliceFolder) -> Self {
         Self::new(folder.table, &folder.scope)
@@ -84,45 +84,45 @@ impl Slice {
         self.table
     }
 
-    /// What all keys of the slice in `rows`, `keys` and `tombstones` begin with.
+    /// Returns the prefix of the slice's keys in `rows`, `keys` and `tombstones`.
     #[must_use]
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
-    /// What its entries in an index begin with.
+    /// Returns the prefix of the slice's entries in an index.
     pub(crate) fn entries_prefix(&self, index: IndexNumber) -> Vec<u8> {
         let mut prefix = table_prefix(self.slot, TableNumber(index.0));
         prefix.extend_from_slice(self.scope_bytes());
         prefix
     }
 
-    /// The scope's part of the prefix.
+    /// Returns the part of the prefix that encodes the scope.
     pub(crate) fn scope_bytes(&self) -> &[u8] {
         &self.prefix[TABLE_BYTES..]
     }
 
-    /// Key in `rows` and `tombstones`.
+    /// Returns the key in `rows` and `tombstones` for a sequence number.
     pub(crate) fn seq_key(&self, seq: SeqId) -> Vec<u8> {
         joined(&self.prefix, &seq.0.to_be_bytes())
     }
 
-    /// Key in `keys`.
+    /// Returns the key in `keys` for a primary key.
     pub(crate) fn index_key(&self, key: &RowKey) -> Vec<u8> {
         joined(&self.prefix, &key.0)
     }
 }
 
-/// The beginning of a table's keys in one slot.
+/// Returns the prefix of a table's keys in one slot.
 pub(crate) fn table_prefix(slot: Slot, table: TableNumber) -> Vec<u8> {
-    // Room for a user's name and what follows it.
+    // Reserve space for a user name and the rest of the key.
     let mut prefix = Vec::with_capacity(48);
     prefix.extend_from_slice(&slot.0.to_be_bytes());
     prefix.extend_from_slice(&table.0.to_be_bytes());
     prefix
 }
 
-/// Slot and table of a key in `rows`, `keys`, `tombstones` or `stream`.
+/// Parses the slot and table from a key in `rows`, `keys`, `tombstones` or `stream`.
 pub(crate) fn slot_and_table(key: &[u8]) -> Result<(Slot, TableNumber), Error> {
     let mut rest = Input(key);
     Ok((
@@ -131,7 +131,7 @@ pub(crate) fn slot_and_table(key: &[u8]) -> Result<(Slot, TableNumber), Error> {
     ))
 }
 
-/// The scope of a key in `rows`, `keys` or `tombstones`.
+/// Parses the scope from a key in `rows`, `keys` or `tombstones`.
 pub(crate) fn scope_of(key: &[u8]) -> Result<Scope, Error> {
     let mut rest = Input(key.get(TABLE_BYTES..).ok_or(SHORT)?);
     match rest.array()? {
@@ -143,7 +143,7 @@ pub(crate) fn scope_of(key: &[u8]) -> Result<Scope, Error> {
     }
 }
 
-/// How many bytes of a key in `rows` or `tombstones` are the slice's prefix.
+/// Returns the length of the slice prefix of a key in `rows` or `tombstones`.
 pub(crate) fn slice_bytes(key: &[u8]) -> Result<usize, Error> {
     key.len()
         .checked_sub(SEQ_BYTES)
@@ -151,7 +151,7 @@ pub(crate) fn slice_bytes(key: &[u8]) -> Result<usize, Error> {
         .ok_or(SHORT)
 }
 
-/// The sequence number at the end of a key.
+/// Parses the sequence number at the end of a key.
 pub(crate) fn seq_of(key: &[u8]) -> Result<SeqId, Error> {
     match key.last_chunk::<SEQ_BYTES>() {
         Some(bytes) => Ok(SeqId(u64::from_be_bytes(*bytes))),
@@ -159,17 +159,17 @@ pub(crate) fn seq_of(key: &[u8]) -> Result<SeqId, Error> {
     }
 }
 
-/// Which part of the time a bucket holds: `number << exponent` milliseconds since the epoch of sequence numbers.
+/// A time bucket of a STREAM table. It starts `number << exponent` milliseconds after the epoch of sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Bucket {
     pub(crate) exponent: u8,
     pub(crate) number: u32,
 }
 
-/// Bytes of a stream key before the scope.
+/// The length of the part of a stream key that precedes the scope.
 pub(crate) const BUCKET_BYTES: usize = TABLE_BYTES + 5;
 
-/// The beginning of the keys of one bucket.
+/// Returns the prefix of the keys in one bucket.
 pub(crate) fn bucket_prefix(slot: Slot, table: TableNumber, bucket: Bucket) -> Vec<u8> {
     let mut prefix = table_prefix(slot, table);
     prefix.push(bucket.exponent);
@@ -177,7 +177,7 @@ pub(crate) fn bucket_prefix(slot: Slot, table: TableNumber, bucket: Bucket) -> V
     prefix
 }
 
-/// Key in `stream`.
+/// Returns a row's key in `stream`.
 pub(crate) fn stream_key(slice: &Slice, bucket: Bucket, seq: SeqId) -> Vec<u8> {
     let mut key = bucket_prefix(slice.slot, slice.table, bucket);
     key.extend_from_slice(slice.scope_bytes());
@@ -185,7 +185,7 @@ pub(crate) fn stream_key(slice: &Slice, bucket: Bucket, seq: SeqId) -> Vec<u8> {
     key
 }
 
-/// The bucket of a key in `stream`.
+/// Parses the bucket from a key in `stream`.
 pub(crate) fn bucket_of(key: &[u8]) -> Result<Bucket, Error> {
     let mut rest = Input(key.get(TABLE_BYTES..).ok_or(SHORT)?);
     let [exponent] = rest.array()?;
@@ -195,7 +195,7 @@ pub(crate) fn bucket_of(key: &[u8]) -> Result<Bucket, Error> {
     })
 }
 
-/// Key of a request's record.
+/// Returns the key of a request's record.
 pub(crate) fn request_key(slot: Slot, user: &UserId, id: &str) -> Vec<u8> {
     let mut key = request_prefix(slot);
     push_text(&mut key, user.as_str().as_bytes());
@@ -203,17 +203,17 @@ pub(crate) fn request_key(slot: Slot, user: &UserId, id: &str) -> Vec<u8> {
     key
 }
 
-/// The prefix of all request records in a slot.
+/// Returns the prefix of all request records in a slot.
 pub(crate) fn request_prefix(slot: Slot) -> Vec<u8> {
     joined(&slot.0.to_be_bytes(), &[REQUEST_RECORD])
 }
 
-/// The key of the time entry that belongs to a record's key.
+/// Returns the key of the time entry for a request record's key.
 pub(crate) fn request_time_key_of(record: &[u8], slot: Slot, at: Timestamp) -> Vec<u8> {
     joined(&request_time_prefix(slot, at), &record[SLOT_BYTES + 1..])
 }
 
-/// Key of the entry that finds a request by its time.
+/// Returns the key of the time entry, which indexes a request by its time.
 pub(crate) fn request_time_key(slot: Slot, at: Timestamp, user: &UserId, id: &str) -> Vec<u8> {
     let mut key = request_time_prefix(slot, at);
     push_text(&mut key, user.as_str().as_bytes());
@@ -221,7 +221,7 @@ pub(crate) fn request_time_key(slot: Slot, at: Timestamp, user: &UserId, id: &st
     key
 }
 
-/// Where the entries of a time begin.
+/// Returns the prefix of the time entries for `at`.
 pub(crate) fn request_time_prefix(slot: Slot, at: Timestamp) -> Vec<u8> {
     let mut key = slot.0.to_be_bytes().to_vec();
     key.push(REQUEST_TIME);
@@ -229,7 +229,7 @@ pub(crate) fn request_time_prefix(slot: Slot, at: Timestamp) -> Vec<u8> {
     key
 }
 
-/// The record's key to a time entry's key.
+/// Returns the key of the request record that a time entry refers to.
 pub(crate) fn request_key_of_time(key: &[u8]) -> Result<Vec<u8>, Error> {
     let slot = key.get(..SLOT_BYTES).ok_or(SHORT)?;
     let rest = key.get(SLOT_BYTES + 1 + 8..).ok_or(SHORT)?;
@@ -239,17 +239,17 @@ pub(crate) fn request_key_of_time(key: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(record)
 }
 
-/// The range of all keys that begin with `prefix`.
+/// Returns the range of all keys that start with `prefix`.
 pub(crate) fn prefix_range(prefix: &[u8]) -> Range<Vec<u8>> {
     prefix.to_vec()..prefix_end(prefix)
 }
 
-/// The smallest bytes above every key that begins with `prefix`.
+/// Returns the smallest key above every key that starts with `prefix`.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     after_prefix(prefix).expect("slots and spaces begin with a byte below 255")
 }
 
-/// The smallest bytes above all that begin with `prefix`, if there are any.
+/// Returns the smallest key above every key that starts with `prefix`, or `None` if there is no such key.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.last_mut() {
@@ -269,10 +269,12 @@ pub(crate) fn joined(prefix: &[u8], rest: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Longest primary key in its encoded form. Keys are kept in indexes, filters and caches, which long ones would fill.
+/// The maximum encoded size of a primary key. Keys are copied into indexes, filters and caches, which long keys would
+/// fill.
 pub const KEY_BYTES_MAX: usize = 4 << 10;
 
-/// Encodes the values of a primary key, in key order. `None` if one of them is NULL: no row has such a key.
+/// Encodes the values of a primary key, given in key order. Returns `None` if a value is NULL, because no row has such
+/// a key.
 #[must_use]
 pub fn encode_key(values: &[&Value]) -> Option<RowKey> {
     let mut bytes = Vec::with_capacity(values.len() * 10);
@@ -282,7 +284,7 @@ pub fn encode_key(values: &[&Value]) -> Option<RowKey> {
     Some(RowKey(bytes))
 }
 
-/// The values of a primary key, whose columns have these types.
+/// Decodes a primary key whose columns have these types.
 pub fn decode_key(key: &RowKey, types: &[DataType]) -> Result<Vec<Value>, Error> {
     let mut rest = Input(&key.0);
     let values = types
@@ -296,7 +298,7 @@ pub fn decode_key(key: &RowKey, types: &[DataType]) -> Result<Vec<Value>, Error>
     }
 }
 
-/// `None` if the value is NULL.
+/// Appends the key encoding of a value. Returns `None` if the value is NULL.
 pub(crate) fn push_value(bytes: &mut Vec<u8>, value: &Value) -> Option<()> {
     match value {
         Value::Null => return None,
@@ -328,8 +330,8 @@ pub(crate) fn push_value(bytes: &mut Vec<u8>, value: &Value) -> Option<()> {
     Some(())
 }
 
-/// A value of an index. NULL comes after all others. Numbers have their widest form, so that entries stay as they are when a
-/// column is widened.
+/// Appends the index encoding of a value. NULL sorts after all other values. Numbers use their widest type, so that
+/// widening a column does not change existing entries.
 pub(crate) fn push_indexed(bytes: &mut Vec<u8>, value: &Value, column: IndexColumn) {
     let start = bytes.len();
     bytes.push(INDEXED_VALUE);
@@ -361,7 +363,7 @@ pub(crate) const fn flip_64(number: i64) -> u64 {
     number as u64 ^ 1 << 63
 }
 
-/// NaN has one form, above infinity; -0 is 0.
+/// Maps a float to bits that sort in numeric order. All NaNs become one value above infinity, and -0 becomes 0.
 fn float_bits(number: f32) -> u32 {
     let number = if number.is_nan() {
         f32::NAN.abs()
@@ -390,8 +392,10 @@ fn double_bits(number: f64) -> u64 {
     }
 }
 
-/// The largest whole number that is not above the decimal, by length and bytes, then pairs of digits, each plus one, and
-/// zero. Numbers that are equal have the same bytes, whatever their scales.
+/// Appends the key encoding of a decimal. Equal numbers have equal bytes regardless of their scale.
+///
+/// The encoding is the floor of the number, as a length and bytes, then the fraction as pairs of digits, each plus one,
+/// then a zero byte.
 fn push_decimal(bytes: &mut Vec<u8>, number: Decimal) {
     let unit = 10_i128.pow(u32::from(number.scale()));
     let (whole, mut fraction) = (
@@ -426,7 +430,7 @@ fn push_decimal(bytes: &mut Vec<u8>, number: Decimal) {
 
 const SHORT: Error = Error::corrupt("key", "is too short");
 
-/// What is left to read of a key.
+/// A parser over the remaining bytes of a key.
 pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
 
 impl Input<'_> {
@@ -526,7 +530,7 @@ impl Input<'_> {
             .unwrap_or(Err(Error::corrupt("key", "has no decimal")))
     }
 
-    /// `None` if the number does not fit.
+    /// Parses a decimal. Returns `None` if the number is out of range.
     fn decimal_parts(&mut self, scale: u8) -> Result<Option<Decimal>, Error> {
         let [mark] = self.array()?;
         let length = usize::from(mark.abs_diff(0x80));

@@ -1,4 +1,4 @@
-//! Layouts: where each column of a table stands in stored rows, in every version of the table's schema.
+//! Row layouts: the position of each column in stored rows, for every schema version of a table.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,57 +8,59 @@ use kalam_model::{Row, RowKey, TableDef};
 
 use crate::key;
 
-/// A table's definition with all older versions: what is needed to read rows written by any of them.
+/// A table's current definition and the layouts of all its schema versions. It can decode rows written with any of
+/// them.
 #[derive(Clone, Debug)]
 pub struct Layouts {
     current: Arc<TableDef>,
     newest: Arc<StoredLayout>,
     older: BTreeMap<u32, Arc<StoredLayout>>,
-    /// What rows without the column hold, in the column's type of today.
+    /// For each current column, its value in rows that predate the column, converted to the column's current type.
     initial: Vec<Value>,
     key_indexes: Vec<usize>,
 }
 
-/// How rows of one schema version are stored.
+/// The layout of the rows of one schema version.
 #[derive(Debug)]
 pub(crate) struct StoredLayout {
     pub(crate) def: Arc<TableDef>,
-    /// In the order of this version's columns.
+    /// The location of each column of this version.
     pub(crate) cells: Vec<Cell>,
-    /// Where the columns of the current version are, in their order; `None` if this version did not have the column.
+    /// The location of each column of the current version, or `None` if this version does not have the column.
     pub(crate) sources: Vec<Option<Cell>>,
     pub(crate) bitmap_bytes: usize,
     pub(crate) fixed_bytes: usize,
     pub(crate) var_cells: usize,
 }
 
-/// Where a value stands in a row.
+/// The location and type of one column's value in a stored row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cell {
-    /// Set if the value is NULL.
+    /// The index of the bitmap bit that is set if the value is NULL.
     pub(crate) null_bit: usize,
     pub(crate) place: Place,
     pub(crate) data_type: DataType,
 }
 
+/// The position of a value in a row's fixed or variable area.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Place {
     Fixed {
         offset: usize,
         length: usize,
     },
-    /// Which of the values with variable length.
+    /// The index among the variable-length values.
     Var {
         index: usize,
     },
 }
 
 impl Layouts {
-    /// All versions of one table, in any order; the highest one is the current.
+    /// Builds the layouts from all versions of one table, in any order. The highest version is the current one.
     ///
     /// # Panics
     ///
-    /// If there is none.
+    /// If `versions` is empty.
     #[must_use]
     pub fn new(versions: Vec<TableDef>) -> Self {
         let mut versions: Vec<_> = versions.into_iter().map(Arc::new).collect();
@@ -67,7 +69,7 @@ impl Layouts {
         Self::build(current, versions.into_iter())
     }
 
-    /// The layouts after an ALTER.
+    /// Returns the layouts with a newer version added, after an ALTER.
     #[must_use]
     pub fn with(&self, newer: impl Into<Arc<TableDef>>) -> Self {
         let known = self.older.values().chain([&self.newest]);
@@ -108,13 +110,14 @@ impl Layouts {
         &self.current
     }
 
-    /// Seconds that rows of a STREAM table live, in each version.
+    /// Returns the TTL of a STREAM table in each version, in seconds.
     pub fn ttls(&self) -> impl Iterator<Item = u32> {
         let versions = self.older.values().chain([&self.newest]);
         versions.filter_map(|layout| layout.def.options.ttl_seconds)
     }
 
-    /// The key of a row of the current version. `None` if the table has no key, or a key column is NULL.
+    /// Encodes the primary key of a row of the current version. Returns `None` if the table has no key or a key column
+    /// is NULL.
     #[must_use]
     pub fn key_of(&self, row: &Row) -> Option<RowKey> {
         if self.key_indexes.is_empty() {
@@ -127,12 +130,12 @@ impl Layouts {
         Some(RowKey(bytes))
     }
 
-    /// Positions of the primary key's columns, in key order.
+    /// Returns the positions of the primary key columns, in key order.
     pub(crate) fn key_indexes(&self) -> &[usize] {
         &self.key_indexes
     }
 
-    /// The types of the primary key's columns, in key order.
+    /// Returns the types of the primary key columns, in key order.
     #[must_use]
     pub fn key_types(&self) -> Vec<DataType> {
         self.key_indexes
@@ -152,7 +155,7 @@ impl Layouts {
         self.older.get(&version).map(AsRef::as_ref)
     }
 
-    /// What rows hold that were written before the column existed.
+    /// Returns the column's value for rows that were written before it existed.
     pub(crate) fn initial(&self, column: usize) -> &Value {
         &self.initial[column]
     }
@@ -205,10 +208,10 @@ impl StoredLayout {
     }
 }
 
-/// Decimals up to here fit into 64 bits.
+/// Decimals with up to this many digits fit into 64 bits.
 const SHORT_DECIMAL_DIGITS: u8 = 18;
 
-/// Bytes of a stored value; `None` if they depend on the value.
+/// Returns the size of a stored value, or `None` for a variable-length type.
 fn fixed_length(data_type: DataType) -> Option<usize> {
     Some(match data_type {
         DataType::Boolean => 1,
@@ -225,7 +228,7 @@ fn fixed_length(data_type: DataType) -> Option<usize> {
     })
 }
 
-/// Whether every value of one type is also a value of the other: what MODIFY COLUMN may do.
+/// Returns whether every value of `from` is also a value of `to`. MODIFY COLUMN allows only such changes.
 #[must_use]
 pub fn widens(from: DataType, to: DataType) -> bool {
     use DataType::{BigInt, Decimal, Double, Float, Int, SmallInt};
@@ -242,7 +245,7 @@ pub fn widens(from: DataType, to: DataType) -> bool {
     }
 }
 
-/// The value in a wider type; `None` if it does not have one.
+/// Converts a value to a wider type. Returns `None` if `to` cannot represent it.
 pub(crate) fn widen(value: Value, to: DataType) -> Option<Value> {
     Some(match (value, to) {
         (Value::SmallInt(number), DataType::Int) => Value::Int(number.into()),

@@ -1,9 +1,9 @@
-//! Rows, keys, tombstones, stream rows, request answers and system records in RocksDB, and the list of the segments that
-//! hold older rows ([`cold`]). A [`SliceReader`] reads rows wherever they lie.
+//! The storage layer. RocksDB holds hot rows, keys, tombstones, stream rows, stored responses and system records, as
+//! well as the list of segments that hold cold rows ([`cold`]). A [`SliceReader`] reads rows from both tiers.
 //!
-//! Everything that one command changes goes into one [`Batch`] and is committed at once (I3); everything that one query
-//! reads comes from one [`Snapshot`] (I4). Both are [`Reader`]s. The layout of all keys is in [`key`], of rows in
-//! [`row_codec`], of system records in [`meta`].
+//! All changes of one command go into one [`Batch`] and are committed atomically (I3). All reads of one query come from
+//! one [`Snapshot`] (I4). Both implement [`Reader`]. The byte formats are described in [`key`] for keys, [`row_codec`]
+//! for rows and [`meta`] for system records.
 
 pub mod arrow_types;
 pub mod arrow_values;

@@ -1,4 +1,5 @@
-//! Finds the slices of a table, page by page. Nothing lists them: an idle user costs no record and no memory.
+//! Lists the slices of a table, page by page, by seeking through their keys. There is no registry of slices, so an idle
+//! user costs no record and no memory.
 
 use kalam_model::{SLOTS, Scope, SeqId, Slot, TableNumber};
 
@@ -8,36 +9,36 @@ use crate::key::{self, Slice};
 use crate::meta::{DEAD, SEGMENTS, Whole};
 use crate::snapshot::Snapshot;
 
-/// A page ends after so many slices, or with the slice that reaches so many keys.
+/// A page ends after this many slices, or with the slice in which the count reaches `PAGE_KEYS`.
 const PAGE_SLICES: usize = 256;
 const PAGE_KEYS: u64 = 50_000;
 
-/// Which slices are looked for, and what is counted in them.
+/// The kind of record that a slice must have to be listed. The same records are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Having {
-    /// Live rows, hot or cold. Their keys are counted, which tell no seq.
+    /// Primary key entries, which cover live rows in both tiers. [`ListedSlice::first`] is meaningless for them.
     Keys,
     HotRows,
     Segments,
     DeadRows,
 }
 
-/// One slice that was found.
+/// A slice found by a [`SliceLister`].
 #[derive(Debug)]
 pub struct Counted {
     pub scope: Scope,
     pub count: u64,
-    /// The seq of the first thing that was counted.
+    /// The sequence number of the first counted record.
     pub first: SeqId,
 }
 
-/// A walk through the slices of a table. Each page may come from another snapshot.
+/// A paginated listing of a table's slices. Each page may use a different snapshot.
 pub struct Census {
     table: TableNumber,
     family: Family,
-    /// What keys have before their slice.
+    /// The bytes that precede the slice prefix in each key.
     space: Vec<u8>,
-    /// Where the next page begins.
+    /// The key at which the next page starts.
     next: Vec<u8>,
     slot: Slot,
 }
@@ -65,18 +66,18 @@ impl Census {
         self.table
     }
 
-    /// From 0 to 1: users are spread evenly over the slots.
+    /// Estimates the progress from 0 to 1, assuming that users are spread evenly over the slots.
     #[must_use]
     pub fn progress(&self) -> f64 {
         f64::from(self.slot.0) / f64::from(SLOTS)
     }
 
-    /// Empty at the end.
+    /// Returns the next page of slices, which is empty at the end.
     pub fn next_page(&mut self, snapshot: &Snapshot) -> Result<Vec<Counted>, Error> {
         self.count_page(snapshot, 1)
     }
 
-    /// The same, counting up to so many in each slice.
+    /// Returns the next page, and counts up to `count_max` records in each slice.
     pub fn count_page(
         &mut self,
         snapshot: &Snapshot,

@@ -1,6 +1,7 @@
-//! Typed records of the system: catalog, users, settings, counters, and what each group keeps about itself.
+//! Typed system records: the catalog, users, settings, counters and each group's own state.
 //!
-//! A [`Space`] is one kind of record, in the form of [`record`]. The spaces 30 to 36 are in [`topic`](crate::topic).
+//! A [`Space`] holds one kind of record, encoded with [`record`]. Spaces 30 to 36 are defined in
+//! [`topic`](crate::topic).
 
 use std::marker::PhantomData;
 use std::ops::ControlFlow;
@@ -25,44 +26,45 @@ const FORMAT: Space<Whole, u32> = Space::new(1, "format version");
 
 /// Namespaces by name.
 pub const NAMESPACES: Space<Namespace, NamespaceDef> = Space::new(2, "namespace");
-/// Tables by name, as they are now.
+/// The current definition of each table, by name.
 pub const TABLES: Space<TableId, TableDef> = Space::new(3, "table");
-/// Every version of every table that was not dropped, in order of table and version.
+/// Every version of every existing table, ordered by table and version.
 pub const TABLE_HISTORY: Space<(TableNumber, u32), TableDef> = Space::new(4, "table version");
 /// Views by name.
 pub const VIEWS: Space<TableId, ViewDef> = Space::new(5, "view");
-/// Accounts by name, also deleted ones.
+/// Accounts by name, including deleted ones.
 pub const USERS: Space<UserId, UserRecord> = Space::new(6, "user");
-/// Accounts of OIDC providers by issuer and subject, also deleted ones.
+/// OIDC accounts by issuer and subject, including deleted ones.
 pub const SUBJECTS: Space<(String, String), UserId> = Space::new(37, "subject");
 /// API keys by id.
 pub const API_KEYS: Space<str, ApiKey> = Space::new(38, "API key");
 /// Refresh token families by id.
 pub const REFRESH_FAMILIES: Space<str, RefreshFamily> = Space::new(7, "refresh family");
-/// The audit log in order of time. Written by [`append_audit`].
+/// The audit log in time order. Written by [`append_audit`].
 pub const AUDIT: Space<(Timestamp, u64), AuditRecord> = Space::new(8, "audit record");
 /// Settings by name.
 pub const SETTINGS: Space<str, (String, String)> = Space::new(9, "setting");
-/// Counters by name: the next number to give out.
+/// Counters by name. Each holds the next number to assign.
 pub const COUNTERS: Space<str, u64> = Space::new(10, "counter");
-/// A group's own copies of schemas, every version.
+/// Each group's copies of table schemas, in every version.
 pub const SCHEMAS: Space<(GroupId, TableNumber, u32), TableDef> = Space::new(11, "schema copy");
-/// The last sequence number that a group gave out (I1).
+/// The last sequence number that each group assigned (I1).
 pub const LAST_SEQ: Space<GroupId, SeqId> = Space::new(12, "last sequence number");
 /// What the current run may lose with the machine; nothing once it has ended in order.
 pub const AT_RISK: Space<Whole, AtRisk> = Space::new(13, "mark of a run");
 /// Below this a group cannot tell what has changed since: whoever resumes there loads anew (I6).
 pub const RESUME_FLOOR: Space<GroupId, SeqId> = Space::new(14, "resume floor");
-/// The same for one table of a group.
+/// The resume floors of each table in a group.
 pub const TABLE_FLOORS: Space<(GroupId, TableNumber), TableFloors> =
     Space::new(15, "resume floors of a table");
 
-/// Numbers that a group has left out, newest last (I6).
+/// The ranges of sequence numbers that each group skipped, newest last (I6).
 pub const GAPS: Space<GroupId, Vec<Gap>> = Space::new(16, "gaps");
 
-/// The segments of each slice, by the seq of their last row.
+/// The segments of each slice, keyed by the sequence number of their last row.
 pub(crate) const SEGMENTS: Space<(Slice, SeqId), Segment> = Space::new(17, "segment");
-/// Rows that were updated or deleted after their segment was begun, by its name and their seq.
+/// Dead rows, which were updated or deleted after their segment was started. Keyed by segment name and row sequence
+/// number.
 pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), Dead> = Space::new(18, "dead row");
 /// The segment of a slice that is being made.
 pub const BEGUN: Space<Slice, Begun> = Space::new(19, "begun segment");
@@ -75,34 +77,35 @@ pub const STORAGES: Space<str, StorageDef> = Space::new(21, "storage");
 pub const FOLDERS: Space<Place, SliceFolder> = Space::new(22, "folder");
 /// Files that wait for their removal, oldest first.
 pub const REPLACED: Space<(Timestamp, SeqId), Replaced> = Space::new(23, "replaced file");
-/// What this database last wrote into the lease of each storage.
+/// The tokens that this database last wrote to each storage's lease.
 pub const LEASES: Space<str, lease::Numbers> = Space::new(24, "lease");
 /// The data directory that may take the lease of each storage.
 pub(crate) const STORAGE_OWNERS: Space<str, DirectoryId> = Space::new(48, "storage owner");
 /// Indexes by table.
 pub const INDEXES: Space<(TableNumber, IndexNumber), IndexDef> = Space::new(25, "index");
-/// A group's own copies of them.
+/// Each group's copies of index definitions.
 pub const INDEX_COPIES: Space<(GroupId, TableNumber, IndexNumber), IndexDef> =
     Space::new(26, "index copy");
-/// Slices whose indexes may have entries that count no more.
+/// The slices whose indexes may contain stale entries.
 pub const SWEEPS: Space<Slice, Sweep> = Space::new(27, "sweep");
 /// Saved queries and history, by account, list and name.
 pub const QUERIES: Space<(UserId, QueryList, String), SavedQuery> = Space::new(28, "saved query");
-/// When the rows that a policy reads for a user changed last, by their table and that user. The empty name stands for everybody.
+/// The sequence number of the last change to a user's memberships, by membership table and user. The empty name stands
+/// for all users.
 pub const MEMBER_CHANGES: Space<(TableNumber, String), SeqId> = Space::new(29, "membership change");
-/// The last seq at the time of each account's latest change of role.
+/// The last sequence number at the time of each account's latest role change.
 pub const ROLE_CHANGES: Space<UserId, SeqId> = Space::new(41, "role change");
 
-/// Name in [`COUNTERS`] of the next number of a table or index.
+/// The entry in [`COUNTERS`] for the next table or index number.
 pub const TABLE_COUNTER: &str = "table";
-/// Name in [`COUNTERS`] of the next number of an audit record.
+/// The entry in [`COUNTERS`] for the next audit record number.
 pub const AUDIT_COUNTER: &str = "audit";
-/// Name in [`COUNTERS`] of the time after which snowflake ids go on, in milliseconds since 1970.
+/// The entry in [`COUNTERS`] for the snowflake watermark, in Unix milliseconds. New ids continue after it.
 pub const SNOWFLAKE_COUNTER: &str = "snowflake_ms";
-/// Name in [`COUNTERS`] of the time up to which purged accounts are erased from the files, in milliseconds since 1970.
+/// The entry in [`COUNTERS`] for the time up to which purged accounts are erased from the files, in Unix milliseconds.
 pub const ERASURE_COUNTER: &str = "erased_ms";
 
-/// Which commits a run answers before they are synced.
+/// The commits that a run acknowledges before they are synced, and that a machine crash can therefore lose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AtRisk {
     #[default]
@@ -112,23 +115,24 @@ pub enum AtRisk {
     Everything,
 }
 
-/// Sequence numbers that were never given out: those between the two.
+/// A range of sequence numbers that were never assigned. Both bounds are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     pub after: SeqId,
     pub before: SeqId,
 }
 
-/// Below which sequence numbers a reader of a table cannot go on from.
+/// The resume floors of a table. A subscriber cannot resume from a sequence number below either of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableFloors {
-    /// Tombstones below it were removed.
+    /// Tombstones below this sequence number were purged.
     pub tombstones: SeqId,
-    /// The table got its current schema here.
+    /// The sequence number at which the table got its current schema.
     pub schema: SeqId,
 }
 
-/// Writes up to `until` ended cold rows without knowing their values, and so left their entries behind.
+/// A pending cleanup of stale index entries. Writes up to `until` updated or deleted cold rows without knowing their
+/// old values, and so could not remove their entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sweep {
     pub table: TableNumber,
@@ -136,27 +140,28 @@ pub struct Sweep {
     pub until: SeqId,
 }
 
-/// The key says all; fields can be added.
+/// The value of a dead row record. It is empty because the key holds all the information, and a struct so that fields
+/// can be added.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Dead {}
 
-/// A file that no segment names any more.
+/// A file that no segment refers to any more, and that awaits deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replaced {
     pub name: SeqId,
-    /// Where it lay before.
+    /// The file's original directory.
     pub place: Place,
-    /// Whose rows it has.
+    /// The user whose rows the file contains.
     pub user: Option<UserId>,
     pub at: Timestamp,
-    /// Snapshots before this number of RocksDB may list it.
+    /// Snapshots older than this RocksDB sequence number may still refer to the file.
     pub sequence: u64,
 }
 
-/// All records of one kind.
+/// A typed key space in the `meta` column family, holding all records of one kind.
 pub struct Space<K: ?Sized, V> {
     tag: u8,
-    /// Names the record in errors.
+    /// The name of the record kind, for error messages.
     what: &'static str,
     types: PhantomData<fn(&K) -> V>,
 }
@@ -183,12 +188,12 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         batch.delete(Family::Meta, self.key(key));
     }
 
-    /// Every record, in key order.
+    /// Returns every record, in key order.
     pub fn all(&self, reader: &impl Reader) -> Result<Vec<V>, Error> {
         self.under(reader, &Whole)
     }
 
-    /// The records whose keys begin with `first`, in key order.
+    /// Returns the records whose keys start with `first`, in key order.
     pub fn under(&self, reader: &impl Reader, first: &impl PrefixOf<K>) -> Result<Vec<V>, Error> {
         let mut found = Vec::new();
         self.visit(reader, first, |value| {
@@ -198,7 +203,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         Ok(found)
     }
 
-    /// At most `limit` records whose keys follow `after`, or the first ones, in key order.
+    /// Returns up to `limit` records in key order, starting after the key `after`, or from the beginning.
     pub fn page(
         &self,
         reader: &impl Reader,
@@ -209,7 +214,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         self.next_page(reader, &mut cursor, limit)
     }
 
-    /// At most `limit` records, in key order, after those that were read with the same cursor; it begins empty.
+    /// Returns the next `limit` records in key order, and advances `cursor`. Start with an empty cursor.
     pub fn next_page(
         &self,
         reader: &impl Reader,
@@ -219,7 +224,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         let all = key::prefix_range(&self.key(&Whole));
         let from = match cursor.as_slice() {
             [] => all.start,
-            // The smallest bytes above a key are the key and a zero.
+            // The smallest key above a key is that key followed by a zero byte.
             last => key::joined(last, &[0]),
         };
         let mut found = Vec::new();
@@ -235,7 +240,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         Ok(found)
     }
 
-    /// Reads records whose keys begin with `first`, in key order, until the visitor breaks.
+    /// Visits the records whose keys start with `first`, in key order, until the visitor breaks.
     pub fn visit(
         &self,
         reader: &impl Reader,
@@ -248,7 +253,7 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
         })
     }
 
-    /// Deletes the records whose keys begin with `first`.
+    /// Deletes the records whose keys start with `first`.
     pub fn delete_under(&self, batch: &mut Batch, first: &impl PrefixOf<K>) -> Result<(), Error> {
         let mut keys = Vec::new();
         let range = key::prefix_range(&self.key(first));
@@ -269,14 +274,14 @@ impl<K: MetaKey + ?Sized, V: Serialize + DeserializeOwned> Space<K, V> {
     }
 }
 
-/// Adds a line to the audit log.
+/// Appends a record to the audit log.
 pub fn append_audit(batch: &mut Batch, record: &AuditRecord) -> Result<(), Error> {
     let number = next_number(batch, AUDIT_COUNTER)?;
     AUDIT.put(batch, &(record.at, number), record);
     Ok(())
 }
 
-/// Takes the next number of a counter; the first is 1.
+/// Returns the next number of a counter and increments it. Counters start at 1.
 pub fn next_number(batch: &mut Batch, counter: &str) -> Result<u64, Error> {
     let number = COUNTERS.get(batch, counter)?.unwrap_or(1);
     COUNTERS.put(batch, counter, &(number + 1));
@@ -289,7 +294,7 @@ pub fn purge_audit(batch: &mut Batch, before: Timestamp) -> Result<(), Error> {
     batch.delete_used_range(Family::Meta, old)
 }
 
-/// Removes those of the refresh families that ended before `before`.
+/// Removes those of the listed refresh token families that expired before `before`.
 pub fn purge_refresh_families(
     batch: &mut Batch,
     ids: &[String],
@@ -319,15 +324,15 @@ pub(crate) fn decode<V: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> R
     })
 }
 
-/// Key of a record, as bytes in the order of the keys.
+/// A record key that encodes to bytes which sort in key order.
 pub trait MetaKey {
     fn push_to(&self, bytes: &mut Vec<u8>);
 }
 
-/// The beginning of a key.
+/// A type whose encoding is a prefix of the key type `K`.
 pub trait PrefixOf<K: ?Sized>: MetaKey {}
 
-/// The beginning of every key.
+/// The empty key. It is a prefix of every key, and the key of a space that has a single record.
 pub struct Whole;
 
 impl MetaKey for Whole {
@@ -462,7 +467,7 @@ impl MetaKey for FileWork {
     }
 }
 
-/// The work on the folders of one slice.
+/// The key prefix of the file tasks for one slice's directories.
 pub struct WorkOf<'a>(pub &'a Slice);
 
 impl MetaKey for WorkOf<'_> {
@@ -473,7 +478,7 @@ impl MetaKey for WorkOf<'_> {
 
 impl PrefixOf<(FileWork, SeqId)> for WorkOf<'_> {}
 
-/// The id of a storage.
+/// A storage id is a prefix of the locations in that storage.
 impl PrefixOf<Place> for &str {}
 
 impl<T: MetaKey + ?Sized> MetaKey for &T {

@@ -1,4 +1,5 @@
-//! Answers of requests that carried an id, so that a repeated write is answered and not applied again.
+//! Stored responses of idempotent requests. A write that repeats a request id gets the stored response and is not
+//! applied again.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -14,11 +15,11 @@ use crate::hot::PURGE_KEYS_MAX;
 use crate::key;
 use crate::meta;
 
-/// What is kept of a request.
+/// The stored record of an idempotent request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredRequest {
     pub time: Timestamp,
-    /// Hash of what was asked for.
+    /// A hash of the request's contents.
     pub hash: u64,
     pub outcome: WriteOutcome,
     pub answer: Vec<u8>,
@@ -26,7 +27,7 @@ pub struct StoredRequest {
     pub on_behalf_of: Vec<UserId>,
 }
 
-/// The request of a user with this id, kept in the slot of its write.
+/// Looks up a user's request by id, in the slot of its write.
 pub fn get(
     reader: &impl Reader,
     slot: Slot,
@@ -39,7 +40,7 @@ pub fn get(
         .transpose()
 }
 
-/// Keeps the answer of a request that was applied at `time`.
+/// Stores the response of a request that was applied at `time`.
 pub fn put(batch: &mut Batch, request: &RequestRecord, time: Timestamp, outcome: WriteOutcome) {
     let stored = StoredRequest {
         time,
@@ -61,7 +62,7 @@ pub fn put(batch: &mut Batch, request: &RequestRecord, time: Timestamp, outcome:
     );
 }
 
-/// Forgets requests older than `before`, at most [`PURGE_KEYS_MAX`]; says how many.
+/// Deletes up to [`PURGE_KEYS_MAX`] requests older than `before`, and returns the number deleted.
 pub fn purge(batch: &mut Batch, before: Timestamp) -> Result<usize, Error> {
     let mut old = Vec::new();
     for slot in (0..SLOTS).map(Slot) {
@@ -83,7 +84,7 @@ pub fn purge(batch: &mut Batch, before: Timestamp) -> Result<usize, Error> {
     Ok(removed)
 }
 
-/// The slots that have a request by or on behalf of one of the users.
+/// Returns the slots that have a request by or on behalf of one of the users.
 pub fn slots_of_users(reader: &impl Reader, users: &BTreeSet<UserId>) -> Result<Vec<Slot>, Error> {
     let mut slots = Vec::new();
     for slot in (0..SLOTS).map(Slot) {
@@ -94,7 +95,8 @@ pub fn slots_of_users(reader: &impl Reader, users: &BTreeSet<UserId>) -> Result<
     Ok(slots)
 }
 
-/// Deletes up to [`PURGE_KEYS_MAX`] of those requests in one slot, and returns their number.
+/// Deletes up to [`PURGE_KEYS_MAX`] requests in one slot that were made by or on behalf of the users, and returns the
+/// number deleted.
 pub fn purge_users(
     batch: &mut Batch,
     slot: Slot,
@@ -112,7 +114,7 @@ pub fn purge_users(
     Ok(removed)
 }
 
-/// The keys and times of those requests.
+/// Returns the keys and times of the requests in a slot that were made by or on behalf of the users.
 fn of_users(
     reader: &impl Reader,
     slot: Slot,

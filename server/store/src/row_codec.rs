@@ -1,13 +1,15 @@
-//! Rows as bytes, by schema version.
+//! The binary encoding of rows. Every row records the schema version that it was written with.
 //!
 //! ```text
-//! version = 1 | schema version (varint) | bitmap | fixed area | ends | variable area
+//! version = 1 | schema version (varint) | bitmap | fixed area | end offsets | variable area
 //! ```
 //!
-//! Bit 0 of the bitmap: ends are 32 bits wide, else 16. Bit n + 1: column n is NULL. The fixed area has the values of
-//! fixed length, little-endian, also room for those that are NULL; an end is where a value of the variable area stops.
-//! So the place of each value follows from the schema version and at most two ends: one column is read without the
-//! others, straight into an Arrow builder.
+//! Bit 0 of the bitmap is set if the end offsets have 32 bits instead of 16. Bit n + 1 is set if column n is NULL. The
+//! fixed area holds the fixed-length values, little-endian, and reserves their space even if they are NULL. Each end
+//! offset marks where a value in the variable area ends.
+//!
+//! The position of any value follows from the schema version and at most two offsets. One column can therefore be
+//! decoded without the others, directly into an Arrow builder.
 
 use std::borrow::Cow;
 
@@ -23,7 +25,7 @@ mod columns;
 pub use columns::ColumnBuilders;
 pub(crate) use columns::repeated;
 
-/// First byte of every row.
+/// The first byte of every row.
 const VERSION: u8 = 1;
 
 const WIDE_BIT: usize = 0;
@@ -92,7 +94,7 @@ pub fn decode(layouts: &Layouts, bytes: &[u8]) -> Result<Row, Error> {
         .map(Row)
 }
 
-/// The same with NULL in all but these columns, which are in rising order.
+/// Decodes only `columns`, which must be in ascending order, and leaves the other values NULL.
 pub(crate) fn decode_partly(
     layouts: &Layouts,
     bytes: &[u8],
@@ -111,7 +113,7 @@ pub(crate) fn decode_partly(
     Ok(Row(row))
 }
 
-/// Decodes some of the current columns, by position.
+/// Decodes the current columns at the positions in `projection`.
 pub fn decode_columns(
     layouts: &Layouts,
     bytes: &[u8],
@@ -124,7 +126,8 @@ pub fn decode_columns(
         .collect()
 }
 
-/// The key of a stored row, without the other columns. `None` as in [`Layouts::key_of`].
+/// Returns the primary key of a stored row without decoding the other columns. Returns `None` in the same cases as
+/// [`Layouts::key_of`].
 pub fn key_of(layouts: &Layouts, bytes: &[u8]) -> Result<Option<RowKey>, Error> {
     if layouts.key_indexes().is_empty() {
         return Ok(None);
@@ -133,7 +136,7 @@ pub fn key_of(layouts: &Layouts, bytes: &[u8]) -> Result<Option<RowKey>, Error> 
     Ok(key::encode_key(&values.iter().collect::<Vec<_>>()))
 }
 
-/// The parts of a stored row.
+/// A stored row, split into its areas.
 struct Stored<'a> {
     layout: &'a StoredLayout,
     bitmap: &'a [u8],
@@ -174,7 +177,7 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// Where the first `count` values of the variable area end.
+    /// Returns the end offset of the first `count` values in the variable area.
     #[inline]
     fn end(&self, count: usize) -> usize {
         let Some(index) = count.checked_sub(1) else {
@@ -189,7 +192,7 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// The bytes of a value; `None` if it is NULL.
+    /// Returns the bytes of a value, or `None` if it is NULL.
     #[inline]
     fn bytes(&self, cell: &Cell) -> Result<Option<&'a [u8]>, Error> {
         if bit(self.bitmap, cell.null_bit) {
@@ -204,7 +207,7 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// The value of a current column.
+    /// Decodes the value of a column of the current version.
     fn value(&self, layouts: &Layouts, column: usize) -> Result<Value, Error> {
         let Some(cell) = &self.layout.sources[column] else {
             return Ok(layouts.initial(column).clone());
@@ -279,7 +282,7 @@ fn read_floats(bytes: &[u8], length: u32) -> Result<impl Iterator<Item = f32> + 
     Ok(floats.iter().map(|float| f32::from_le_bytes(*float)))
 }
 
-// `ok_or` would make and drop an error for each value that is read.
+// This uses `match`, because `ok_or` would construct and drop an error for every value read.
 #[inline]
 fn array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Error> {
     match bytes.try_into() {
@@ -296,7 +299,7 @@ fn split(bytes: &[u8], at: usize) -> Result<(&[u8], &[u8]), Error> {
     }
 }
 
-/// Bytes of the value in the variable area.
+/// Returns the number of bytes that the value takes in the variable area.
 fn length_of(cell: &Cell, value: &Value) -> usize {
     match cell.place {
         Place::Fixed { .. } => 0,
@@ -304,7 +307,7 @@ fn length_of(cell: &Cell, value: &Value) -> usize {
     }
 }
 
-/// `None` if the value does not have the type.
+/// Writes a fixed-length value. Returns `None` if the value does not have the type.
 fn write_fixed(target: &mut [u8], data_type: DataType, value: &Value) -> Option<()> {
     match (data_type, value) {
         (_, Value::Null) => {}

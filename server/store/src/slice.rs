@@ -1,9 +1,11 @@
-//! The rows of one slice in one snapshot, wherever they lie. Queries, conditional writes and live loads read through this
-//! alone, and get rows in seq order: segments without their dead rows, then RocksDB. Nothing is merged by key (I14).
+//! Reads the rows of one slice in one snapshot, from both tiers. Queries, conditional writes and the initial snapshots
+//! of subscriptions all read through this module. Rows come in sequence number order: first the segments without their
+//! dead rows, then RocksDB. No merge by key is needed (I14).
 //!
-//! A reader with a permit gives nothing of the other rows: no key, seq, tombstone or count, and no filter sees them (I16).
+//! A reader with a [`PolicyFilter`] reveals nothing about hidden rows: no key, sequence number, tombstone or count.
+//! Query filters never see those rows either (I16).
 //!
-//! Without a permit, a future that meets only hot rows is ready when it is first polled. None needs a runtime.
+//! The futures need no runtime. Without a policy filter, a future that reads only hot rows is ready on its first poll.
 
 mod access_path;
 mod cold;
@@ -40,40 +42,42 @@ use crate::layout::Layouts;
 use crate::snapshot::Snapshot;
 use crate::{row_codec, stream};
 
-/// The rows of a range that are in files.
+/// A summary of the cold rows in a range.
 #[derive(Clone, Copy, Debug)]
 pub struct ColdPart {
     pub rows: u64,
-    /// Whether all files are on this machine's own storage.
+    /// True if all segments are in the storage `local`.
     pub is_local: bool,
-    /// The rest of the range, which is newer.
+    /// The rest of the range, which holds the newer, hot rows.
     pub hot: SeqRange,
 }
 
-/// Rows of a segment that one part of a parallel scan reads, about.
+/// The approximate number of segment rows in one part of a parallel scan.
 const PART_ROWS: u64 = 65_536;
 
-/// Hot rows that are searched for together. Their blocks stay in memory meanwhile, however large.
+/// The number of hot rows fetched in one multi-get. Their blocks stay pinned in memory meanwhile, however large they
+/// are.
 const SEARCHED_AT_ONCE: usize = 64;
 
-/// Rows that are listed for a reader with a permit: 8 MB of seqs. Beyond that a scan of the table costs about the same.
+/// The maximum number of candidate rows for a reader with a policy filter, which is 8 MB of sequence numbers. Beyond
+/// that, a table scan costs about the same.
 const PERMITTED_ROWS_LISTED_MAX: usize = 1 << 20;
 
-/// Reads one slice.
+/// A reader for one slice in one snapshot.
 #[derive(Clone)]
 pub struct SliceReader {
     snapshot: Snapshot,
     layouts: Arc<Layouts>,
     slice: Slice,
-    /// Of a STREAM table: rows below it have expired.
+    /// For a STREAM table, the sequence number below which rows have expired.
     stream_floor: Option<SeqId>,
-    /// What is read of rows that come one by one; `None` is all.
+    /// The columns to decode when rows are read one by one. `None` means all columns.
     columns: Option<Arc<[usize]>>,
     permitted: Option<Permitted>,
 }
 
 impl SliceReader {
-    /// `now` decides which rows of a STREAM table have expired.
+    /// Creates a reader. `now` determines which rows of a STREAM table have expired.
     #[must_use]
     pub fn new(snapshot: &Snapshot, layouts: &Arc<Layouts>, slice: Slice, now: Timestamp) -> Self {
         let table = layouts.current();
@@ -88,7 +92,8 @@ impl SliceReader {
         }
     }
 
-    /// Gives only the rows that a permit for reading admits, if there is one. Seqs that it is asked for must be its own.
+    /// Restricts the reader to the rows that `filter` allows, if there is one. Lookups by sequence number are not
+    /// checked, so callers must only pass sequence numbers that this reader returned.
     #[must_use]
     pub fn within(mut self, permit: Option<Arc<Permit>>) -> Self {
         self.permitted = permit.map(|permit| Permitted {
@@ -103,7 +108,7 @@ impl SliceReader {
         self.permitted.as_ref().map(|permitted| &*permitted.permit)
     }
 
-    /// Up to how many rows it pays to list them rather than to scan.
+    /// Returns the largest number of candidate rows for which listing them is cheaper than a scan.
     #[must_use]
     pub const fn listed_rows_max(&self) -> usize {
         if self.permitted.is_some() {
@@ -113,7 +118,7 @@ impl SliceReader {
         }
     }
 
-    /// Gives rows in which all other columns are NULL. `columns` are in rising order.
+    /// Makes the reader decode only `columns`, which must be in ascending order. The other values are NULL.
     #[must_use]
     pub fn of_columns(self, columns: Arc<[usize]>) -> Self {
         Self {
@@ -127,7 +132,7 @@ impl SliceReader {
         &self.slice
     }
 
-    /// The live version of a key. Keys are always in RocksDB.
+    /// Returns the sequence number of the live row with this key. Keys are always in RocksDB, so no segment is read.
     pub fn seq_of(&self, key: &RowKey) -> Result<Option<SeqId>, Error> {
         match crate::hot::live_seq(&self.snapshot, &self.slice, key)? {
             Some(_) if !self.admits_key(key)? => Ok(None),
@@ -135,8 +140,8 @@ impl SliceReader {
         }
     }
 
-    /// How many rows the slice has, if no more than `rows_max`. It is not known of a STREAM table, which has no keys to count,
-    /// nor with a permit.
+    /// Counts the slice's rows if there are at most `rows_max`. Always returns `None` for a STREAM table, which has no
+    /// keys to count, and for a reader with a policy filter.
     pub fn few_rows(&self, rows_max: usize) -> Result<Option<usize>, Error> {
         if self.permitted.is_some() {
             return Ok(None);
@@ -153,12 +158,12 @@ impl SliceReader {
         Ok((rows <= rows_max && self.stream_floor.is_none()).then_some(rows))
     }
 
-    /// The segments that a scan of the range goes through.
+    /// Returns the segments that overlap the range.
     pub fn segments(&self, seqs: SeqRange) -> Result<Vec<Segment>, Error> {
         crate::cold::segments(&self.snapshot, &self.slice, seqs)
     }
 
-    /// What a scan of the range has to read beyond RocksDB; `None` if nothing.
+    /// Summarizes the segments that a scan of the range has to read. Returns `None` if there are none.
     pub fn cold_part(&self, seqs: SeqRange) -> Result<Option<ColdPart>, Error> {
         let segments = self.segments(seqs)?;
         Ok((!segments.is_empty()).then(|| ColdPart {
@@ -170,7 +175,8 @@ impl SliceReader {
         }))
     }
 
-    /// Whether the range has more hot rows than that, found without decoding any. Rows of STREAM tables do not count.
+    /// Returns whether the range has more than `rows` hot rows, without decoding any. Rows of STREAM tables are not
+    /// counted.
     pub fn has_more_hot_rows(&self, seqs: SeqRange, rows: usize) -> Result<bool, Error> {
         let are_more = |hot: &crate::cold::HotRows| hot.rows > rows as u64;
         Ok(
@@ -180,7 +186,7 @@ impl SliceReader {
         )
     }
 
-    /// The first deletes after a seq.
+    /// Returns the first `limit` tombstones after a sequence number.
     pub fn tombstones(&self, mut after: SeqId, limit: usize) -> Result<Vec<Tombstone>, Error> {
         let mut found = Vec::new();
         loop {
@@ -199,8 +205,10 @@ impl SliceReader {
         }
     }
 
-    /// The rows of different seqs, as far as they live. Ask for many at once: a page of a segment is then decoded once.
-    /// `None` if they have more than `bytes_max` bytes. Not for STREAM tables.
+    /// Fetches the live rows with these distinct sequence numbers. Returns `None` if they total more than `bytes_max`
+    /// bytes. Not for STREAM tables.
+    ///
+    /// Pass many sequence numbers in one call, so that each page of a segment is decoded only once.
     pub async fn rows_at(
         &self,
         seqs: &[SeqId],
@@ -232,12 +240,12 @@ impl SliceReader {
         Ok((bytes <= bytes_max).then_some(rows))
     }
 
-    /// Rows one by one.
+    /// Scans a range row by row.
     pub fn rows(&self, seqs: SeqRange, direction: Direction) -> Result<Rows, Error> {
         self.rows_among(None, seqs, direction)
     }
 
-    /// The same, but rows that are not listed may be left out.
+    /// Scans a range row by row. Rows that are not in `listed` may be skipped.
     pub fn rows_among(
         &self,
         listed: Option<&Listed>,
@@ -252,7 +260,7 @@ impl SliceReader {
         )?))
     }
 
-    /// Some columns of the rows that pass a filter.
+    /// Scans a range in columnar batches, with the projection and filter of `request`.
     pub fn batches(
         &self,
         wanted: Arc<Wanted>,
@@ -263,8 +271,8 @@ impl SliceReader {
         Batches::new(self, wanted, listed, seqs, direction)
     }
 
-    /// Ranges that can be read at the same time and together have every row of `seqs`, in order. Hot rows are cut into
-    /// `hot_parts`. Not for STREAM tables.
+    /// Splits `seqs` into ordered ranges that can be scanned in parallel and together cover all its rows. The hot rows
+    /// are split into `hot_parts` ranges. Not for STREAM tables.
     pub fn parts(
         &self,
         wanted: &Wanted,
@@ -303,7 +311,7 @@ impl SliceReader {
         permitted.map_or(Ok(true), |permitted| permitted.admits_stored(bytes))
     }
 
-    /// What rows are made of: their columns, then `_seq`.
+    /// Returns the scan request for reading rows: the reader's columns, followed by `_seq`.
     fn wanted(&self) -> Arc<Wanted> {
         let table = self.layouts.current();
         match &self.columns {

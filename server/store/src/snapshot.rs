@@ -1,4 +1,4 @@
-//! Snapshot: one consistent, pinned state of the database (I4).
+//! Snapshots: consistent, read-only views of the database (I4).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,16 +10,18 @@ use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, Snapsho
 use crate::db::{Database, Family, Inner, Reader, Visit};
 use crate::error::Error;
 
-/// The state of the database at one moment. Cheap to clone; files and memory stay pinned until the last clone is gone.
+/// The state of the database at one point in time. Cheap to clone. Its files and memory stay pinned until the last
+/// clone is dropped.
 #[derive(Clone)]
 pub struct Snapshot {
     pinned: Arc<Pinned>,
 }
 
+/// A RocksDB snapshot together with the database that it borrows from.
 struct Pinned {
-    /// How single keys are read: at `snapshot`, whose address is in here.
+    /// The options for point reads. They hold a pointer to `snapshot`.
     reading: ReadOptions,
-    /// Borrows from `inner`; declared before it, so that it is dropped before it.
+    /// The snapshot borrows from `inner`. It is declared first, so that it is dropped first.
     snapshot: SnapshotWithThreadMode<'static, Database>,
     inner: Arc<Inner>,
 }
@@ -27,8 +29,8 @@ struct Pinned {
 impl Snapshot {
     pub(crate) fn new(inner: Arc<Inner>) -> Self {
         let database = std::ptr::from_ref(&inner.database);
-        // SAFETY: the database lives inside the `Arc`, so it neither moves nor ends before `inner` is dropped, and
-        // `Pinned` drops the snapshot before `inner`. The reference is not handed out.
+        // SAFETY: the database is inside the `Arc`, so it neither moves nor is freed before `inner` is dropped, and
+        // `Pinned` drops the snapshot before `inner`. The reference does not escape.
         let snapshot = SnapshotWithThreadMode::new(unsafe { &*database });
         let mut reading = ReadOptions::default();
         reading.set_snapshot(&snapshot);
@@ -45,7 +47,7 @@ impl Snapshot {
         self.pinned.inner.files()
     }
 
-    /// The values of several keys, in the order of the keys. They are searched for together, which costs less.
+    /// Returns the values of several keys, in the order of the keys. One multi-get is cheaper than separate reads.
     pub(crate) fn get_many(
         &self,
         family: Family,
@@ -60,12 +62,12 @@ impl Snapshot {
             .map_err(Error::Read)
     }
 
-    /// A cursor over the keys of a range. It stands nowhere until it is sent somewhere.
+    /// Returns a cursor over a key range. It must be positioned with a seek before use.
     pub(crate) fn cursor(&self, family: Family, range: Range<&[u8]>) -> Cursor {
         self.cursor_with(ReadOptions::default(), family, range)
     }
 
-    /// The same for what nobody will read again soon: it stays out of the cache.
+    /// Returns a cursor that does not fill the block cache, for data that will not be read again soon.
     pub(crate) fn uncached_cursor(&self, family: Family, range: Range<&[u8]>) -> Cursor {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -134,23 +136,23 @@ impl Reader for Snapshot {
     }
 }
 
-/// A key and its value, where they lie.
+/// A key and its value, borrowed from the cursor.
 pub(crate) type Item<'a> = (&'a [u8], &'a [u8]);
 
-/// A position in a range of keys of a snapshot.
+/// A cursor over a key range in a snapshot.
 pub(crate) struct Cursor {
-    /// Borrows from `_snapshot`; declared first, so that it is dropped first.
+    /// The iterator borrows from `_snapshot`. It is declared first, so that it is dropped first.
     iterator: DBRawIteratorWithThreadMode<'static, Database>,
     _snapshot: Snapshot,
 }
 
 impl Cursor {
-    /// To the first key that is not below `key`.
+    /// Moves to the first key at or after `key`.
     pub(crate) fn seek(&mut self, key: &[u8]) {
         self.iterator.seek(key);
     }
 
-    /// To the last key that is not above `key`.
+    /// Moves to the last key at or before `key`.
     pub(crate) fn seek_back(&mut self, key: &[u8]) {
         self.iterator.seek_for_prev(key);
     }
@@ -163,7 +165,7 @@ impl Cursor {
         self.iterator.prev();
     }
 
-    /// Where the cursor stands; `None` outside of the range.
+    /// Returns the current key and value, or `None` if the cursor is outside the range.
     pub(crate) fn item(&self) -> Result<Option<Item<'_>>, Error> {
         match self.iterator.item() {
             Some(item) => Ok(Some(item)),

@@ -1,7 +1,8 @@
-//! Rows of STREAM tables, in time buckets that are dropped as a whole when all their rows have expired.
+//! Rows of STREAM tables. They are stored in time buckets, and a bucket is dropped whole once all its rows have
+//! expired.
 //!
-//! A bucket's width depends on the table's TTL when the row was written and is part of the key, so that a changed TTL
-//! needs no rewriting: rows of different widths are merged by sequence number when read.
+//! A bucket's width depends on the table's TTL when the row was written, and is part of the key. Changing the TTL
+//! therefore rewrites nothing: reads merge buckets of different widths by sequence number.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
@@ -17,32 +18,34 @@ use crate::hot::{Direction, Slots};
 use crate::key::{self, Bucket, Slice};
 use crate::snapshot::{Cursor, Snapshot};
 
-/// Buckets in one TTL. Each costs a reader of a sparse slice one seek, and the disk 1/32 of the TTL more.
+/// The number of buckets that cover one TTL. Each bucket costs one seek when reading a sparse slice, and expired rows
+/// stay on disk for an extra 1/32 of the TTL.
 const BUCKETS_PER_TTL: u64 = 32;
 
-/// No bucket is shorter than 2^10 ms: so its number fits into 32 bits until the year 2160.
+/// A bucket is at least 2^10 ms wide, so that its number fits into 32 bits until the year 2160.
 const EXPONENT_MIN: u8 = 10;
 
-/// Rows below this sequence number have expired.
+/// Returns the sequence number below which rows have expired.
 #[must_use]
 pub fn visible_floor(ttl_seconds: u32, now: Timestamp) -> SeqId {
     SeqId::at_time(now.unix_ms().saturating_sub(u64::from(ttl_seconds) * 1_000))
 }
 
-/// The same for the rows of a table, whose life may have been shorter before.
+/// Returns the sequence number below which a table's rows have expired, including rows that expired under an earlier,
+/// shorter TTL.
 #[must_use]
 pub fn floor_of(table: &TableOptions, now: Timestamp) -> SeqId {
     let expired = visible_floor(table.ttl_seconds.unwrap_or(0), now);
     expired.max(table.expired_below.unwrap_or_default())
 }
 
-/// Adds a row to a table with this TTL.
+/// Appends a row to a table with this TTL.
 pub fn append(batch: &mut Batch, slice: &Slice, ttl_seconds: u32, seq: SeqId, row: Vec<u8>) {
     let bucket = bucket_at(exponent_of(ttl_seconds), seq);
     batch.put(Family::Stream, key::stream_key(slice, bucket, seq), row);
 }
 
-/// The bytes of a row, whether expired or not. `ttls` are those that the table has had, in seconds.
+/// Returns the bytes of a row, even if it has expired. `ttls` lists every TTL that the table has had, in seconds.
 pub fn get(
     reader: &impl Reader,
     slice: &Slice,
@@ -52,7 +55,8 @@ pub fn get(
     Ok(find(reader, slice, ttls, seq)?.map(|(_, row)| row))
 }
 
-/// Removes a row and gives its bytes; otherwise like [`get`]. What is told about it is [`hot::bury`](crate::hot::bury)'s.
+/// Removes a row and returns its bytes. See [`get`] for the arguments. The caller writes the tombstone with
+/// [`hot::put_tombstone`](crate::hot::put_tombstone).
 pub fn take(
     batch: &mut Batch,
     slice: &Slice,
@@ -66,10 +70,11 @@ pub fn take(
     }))
 }
 
-/// Key and bytes of a row.
+/// The key and bytes of a row.
 type Stored = (Vec<u8>, Vec<u8>);
 
-/// Reads by key alone: a scan for the widths that there are would pass over every row that the same batch has removed.
+/// Finds a row with point reads. Scanning for the existing bucket widths would step over every row that the same batch
+/// has removed.
 fn find(
     reader: &impl Reader,
     slice: &Slice,
@@ -118,14 +123,16 @@ pub fn drop_slice(batch: &mut Batch, slice: &Slice) -> Result<(), Error> {
     Ok(())
 }
 
-/// Milliseconds since 1970 at which the bucket that `seq` has with this TTL ends: from then on a cut removes it.
+/// Returns the end of the bucket that holds `seq` under this TTL, in Unix milliseconds. An expiry cutoff at or after
+/// that time removes the bucket.
 #[must_use]
 pub fn bucket_end_ms(ttl_seconds: u32, seq: SeqId) -> u64 {
     let bucket = bucket_at(exponent_of(ttl_seconds), seq);
     ((u64::from(bucket.number) + 1) << bucket.exponent) + SEQ_EPOCH_MS
 }
 
-/// The smallest width of which [`BUCKETS_PER_TTL`] cover the TTL, as a power of two of milliseconds.
+/// Returns the bucket width for a TTL, as an exponent of two in milliseconds. It is the smallest width at which
+/// [`BUCKETS_PER_TTL`] buckets cover the TTL.
 fn exponent_of(ttl_seconds: u32) -> u8 {
     let width_ms = (u64::from(ttl_seconds) * 1_000)
         .div_ceil(BUCKETS_PER_TTL)
@@ -143,7 +150,7 @@ fn bucket_at(exponent: u8, seq: SeqId) -> Bucket {
     }
 }
 
-/// The widths that a table has in a slot: one, unless its TTL was changed.
+/// Returns the bucket widths that a table has in a slot. There is only one unless its TTL was changed.
 fn exponents(reader: &impl Reader, slot: Slot, table: TableNumber) -> Result<Vec<u8>, Error> {
     let end = key::prefix_end(&key::table_prefix(slot, table));
     let mut from = key::table_prefix(slot, table);
@@ -166,16 +173,16 @@ fn exponents(reader: &impl Reader, slot: Slot, table: TableNumber) -> Result<Vec
     }
 }
 
-/// The rows of a slice from a sequence number on, in order, read as far as asked for.
+/// A lazy, ordered scan over a slice's rows at or above a sequence number.
 pub struct Scan {
     lanes: Vec<Lane>,
     direction: Direction,
-    /// The lane that gave the last row and must step on.
+    /// The cursor that returned the last row and must advance next.
     last: Option<usize>,
 }
 
 impl Scan {
-    /// `floor` is usually [`floor_of`] the table.
+    /// Creates a scan. `floor` is usually the table's [`floor_of`].
     pub fn new(
         snapshot: &Snapshot,
         slice: &Slice,
@@ -218,13 +225,13 @@ impl Scan {
     }
 }
 
-/// The rows of a slice in buckets of one width.
+/// A cursor over a slice's rows in buckets of one width.
 struct Lane {
     cursor: Cursor,
     slice: Slice,
     floor: SeqId,
     exponent: u8,
-    /// Of the row where the cursor stands; `None` at the end.
+    /// The sequence number of the current row, or `None` at the end.
     seq: Option<SeqId>,
 }
 
@@ -293,7 +300,8 @@ impl Lane {
         self.settle_back(number)
     }
 
-    /// Goes on to the next row of the slice, if the cursor, coming from bucket `number`, does not stand on one.
+    /// Advances to the slice's next row, unless the cursor is already on one. `number` is the bucket that the cursor
+    /// came from.
     fn settle(&mut self, mut number: u32) -> Result<(), Error> {
         loop {
             let Some(found) = self.look()? else {
@@ -332,7 +340,8 @@ impl Lane {
         }
     }
 
-    /// Where the cursor stands: on a row of the slice or at the end (`None`, and `seq` is set), or in which bucket.
+    /// Inspects the cursor's position. Returns the bucket number if it is on another slice's row. Otherwise returns
+    /// `None` and sets `seq` to the current row, or to `None` at the end.
     fn look(&mut self) -> Result<Option<u32>, Error> {
         self.seq = None;
         let Some((key, _)) = self.cursor.item()? else {
@@ -345,7 +354,7 @@ impl Lane {
         }
         let seq = key::seq_of(key)?;
         if seq < self.floor {
-            // Only in reverse order, in the oldest bucket: nothing visible is left.
+            // This happens only in reverse order, in the oldest bucket. No unexpired row is left.
             return Ok(None);
         }
         self.seq = Some(seq);

@@ -1,7 +1,8 @@
-//! The file `SYNCED`: up to which of RocksDB's sequence numbers commits were on the disk (I12).
+//! The file `SYNCED`, which records the RocksDB sequence number up to which commits are durable (I12).
 //!
-//! A log that was cut looks like one that ended there, and RocksDB knows the lengths of closed logs only. The number is
-//! written after each fsync of the log and is not synced itself: after a power cut it may be too low, but never too high.
+//! A truncated log looks the same as a log that ended there, and RocksDB tracks the lengths of closed logs only. The
+//! number is written after each fsync of the log, but is not synced itself. After a power failure it may be too low,
+//! but never too high.
 
 use std::fs::File;
 use std::io;
@@ -11,18 +12,18 @@ use std::sync::{Mutex, PoisonError};
 
 pub(crate) const FILE_NAME: &str = "SYNCED";
 
-/// First byte of the file (I11).
+/// The first byte of the file (I11).
 const VERSION: u8 = 1;
 
-/// The open file of a database that is written to.
+/// The open `SYNCED` file of a writable database.
 pub(crate) struct SyncedMark {
     file: File,
-    /// What the file says. It only rises.
+    /// The number in the file. It never decreases.
     sequence: Mutex<u64>,
 }
 
 impl SyncedMark {
-    /// What the last run noted: 0 if it kept no such file, or the file did not reach the disk.
+    /// Reads the number that the previous run recorded. Returns 0 if there is no file or it did not reach the disk.
     pub fn read(dir: &Path) -> io::Result<u64> {
         match std::fs::read(dir.join(FILE_NAME)) {
             Ok(bytes) => Ok(decode(&bytes).unwrap_or(0)),
@@ -31,7 +32,7 @@ impl SyncedMark {
         }
     }
 
-    /// Begins a run whose database has everything up to `sequence` in its files.
+    /// Opens the file at startup, when everything up to `sequence` is in the database's files.
     pub fn begin(dir: &Path, sequence: u64) -> io::Result<Self> {
         let is_lowered = sequence < Self::read(dir)?;
         let mut options = File::options();
@@ -39,14 +40,14 @@ impl SyncedMark {
         let file = options.open(dir.join(FILE_NAME))?;
         file.write_all_at(&encode(sequence), 0)?;
         if is_lowered {
-            // A recovery gave commits up. The next start must not ask for them.
+            // A recovery has discarded commits. Sync, so that the next start does not expect them.
             file.sync_data()?;
         }
         let sequence = Mutex::new(sequence);
         Ok(Self { file, sequence })
     }
 
-    /// Notes that an fsync has ended. The commits are durable whether or not this succeeds.
+    /// Records that an fsync has completed. The commits are durable whether or not this succeeds.
     pub fn raise(&self, sequence: u64) {
         let mut noted = self.sequence.lock().unwrap_or_else(PoisonError::into_inner);
         if sequence <= *noted {

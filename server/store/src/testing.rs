@@ -1,4 +1,4 @@
-//! Tables, values and stores for tests.
+//! Test helpers: sample tables, value generators and a commit shortcut.
 
 use kalam_link_core::{DataType, Decimal, UserId, Value};
 use kalam_model::{
@@ -128,7 +128,7 @@ fn bytes() -> impl Strategy<Value = Vec<u8>> {
     ]
 }
 
-/// A decimal of at most this many digits.
+/// Generates a decimal with at most `precision` digits.
 fn decimal(precision: u8, scale: u8) -> impl Strategy<Value = Decimal> {
     let limit = 10_i128.pow(u32::from(precision)) - 1;
     prop_oneof![
@@ -141,7 +141,7 @@ fn decimal(precision: u8, scale: u8) -> impl Strategy<Value = Decimal> {
     .prop_map(move |n| Decimal::new(n.clamp(-limit, limit), scale).unwrap())
 }
 
-/// A value of the type, never NULL.
+/// Generates a non-NULL value of the type.
 pub(crate) fn value(data_type: DataType) -> BoxedStrategy<Value> {
     match data_type {
         DataType::Boolean => any::<bool>().prop_map(Value::Boolean).boxed(),
@@ -167,7 +167,7 @@ pub(crate) fn value(data_type: DataType) -> BoxedStrategy<Value> {
     }
 }
 
-/// Values of several columns.
+/// Generates one value for each type.
 pub(crate) fn values(types: &[DataType]) -> BoxedStrategy<Vec<Value>> {
     types
         .iter()
@@ -176,7 +176,7 @@ pub(crate) fn values(types: &[DataType]) -> BoxedStrategy<Vec<Value>> {
         .boxed()
 }
 
-/// A value of the type or NULL.
+/// Generates a value of the type, or NULL.
 pub(crate) fn cell(data_type: DataType) -> BoxedStrategy<Value> {
     prop_oneof![1 => Just(Value::Null), 4 => value(data_type)].boxed()
 }
@@ -194,7 +194,7 @@ pub(crate) fn column(id: u32, name: &str, data_type: DataType) -> ColumnDef {
     }
 }
 
-/// A table with columns c0, c1 … of which the first is the key.
+/// Returns a table with the columns c0, c1 and so on. The first is the primary key.
 pub(crate) fn table(types: &[DataType]) -> TableDef {
     let columns: Vec<_> = types
         .iter()
@@ -225,7 +225,7 @@ pub(crate) fn user(name: &str) -> Scope {
     Scope::User(UserId::new(name).unwrap())
 }
 
-/// Writes in one commit.
+/// Runs `write` on a new batch and commits it.
 pub(crate) fn commit(store: &Store, write: impl FnOnce(&mut Batch)) {
     let mut batch = store.batch();
     write(&mut batch);

@@ -1,4 +1,4 @@
-//! The messages of topics, in the order of their offsets within each partition. What groups have acknowledged of them is in
+//! Stores the messages of topics, in offset order within each partition. The acknowledgements of consumer groups are in
 //! [`progress`].
 
 pub mod fence;
@@ -20,28 +20,28 @@ use crate::meta::{self, MetaKey, PrefixOf, Space};
 
 /// Topics by name.
 pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
-/// A group's own copies of them.
+/// Each data group's copies of topic definitions.
 pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topic copy");
 const EXTENTS: Space<Partition, Extent> = Space::new(32, "extent of a partition");
 const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
 /// The offsets of each user's messages, for the purge of an account.
 const OF_USERS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "message of a user");
 
-/// Name in [`meta::COUNTERS`] of the next number of a topic.
+/// The entry in [`meta::COUNTERS`] for the next topic number.
 pub const TOPIC_COUNTER: &str = "topic";
 
-/// Which offsets a partition has.
+/// The range of offsets in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// Messages below it have expired or were cleared.
+    /// The first retained offset. Messages below it have expired or were cleared.
     pub first: u64,
     /// The offset of the next message.
     pub end: u64,
-    /// Fewer than the offsets between the two where an account was purged.
+    /// The number of messages. It is less than `end - first` if an account was purged.
     pub messages: u64,
 }
 
-/// The fields of a [`Message`] that say whose it is and how old; reading them leaves the payload alone.
+/// The fields of a [`Message`] that identify its user and age. Decoding only these skips the payload.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Head {
     pub offset: u64,
@@ -56,7 +56,7 @@ pub fn extent(reader: &impl Reader, partition: Partition) -> Result<Extent, Erro
     Ok(EXTENTS.get(reader, &partition)?.unwrap_or_default())
 }
 
-/// Gives the message the next offset of the partition, whatever `message.offset` says.
+/// Appends a message at the partition's next offset. `message.offset` is ignored.
 pub fn append(batch: &mut Batch, partition: Partition, mut message: Message) -> Result<(), Error> {
     let mut extent = extent(batch, partition)?;
     let offset = extent.end;
@@ -77,7 +77,8 @@ pub fn message(
     MESSAGES.get(reader, &(partition, offset))
 }
 
-/// The heads of the messages from an offset on: at most `limit`, and fewer of large messages. None only at the end.
+/// Returns up to `limit` message headers starting at offset `from`, and fewer if the messages are large. The result is
+/// empty only at the end of the partition.
 pub fn heads(
     reader: &impl Reader,
     partition: Partition,
@@ -87,7 +88,7 @@ pub fn heads(
     page(reader, partition, from, limit)
 }
 
-/// The same for whole messages.
+/// Returns a page of whole messages, with the same limits as [`headers`].
 pub fn messages(
     reader: &impl Reader,
     partition: Partition,
@@ -119,13 +120,14 @@ fn page<T: DeserializeOwned>(
     Ok(found)
 }
 
-/// The oldest message of a partition.
+/// Returns the header of a partition's oldest message.
 pub fn oldest(reader: &impl Reader, partition: Partition) -> Result<Option<Head>, Error> {
     let first = extent(reader, partition)?.first;
     Ok(heads(reader, partition, first, 1)?.pop())
 }
 
-/// Removes the oldest messages, up to the first that is not from before `before`. Says how many; a page at most.
+/// Removes up to one page of the oldest messages, stopping at the first that is not older than `before`. Returns the
+/// number removed.
 pub fn expire(
     batch: &mut Batch,
     partition: Partition,
@@ -150,7 +152,7 @@ pub fn expire(
     Ok(count)
 }
 
-/// Removes all messages. Offsets go on counting.
+/// Removes all messages. Offsets are not reset.
 pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
     for partition in topic.all_partitions() {
         let end = extent(batch, partition)?.end;
@@ -166,7 +168,7 @@ pub fn clear(batch: &mut Batch, topic: &TopicDef) -> Result<(), Error> {
     clear_under(batch, OF_USERS.key(&topic.number))
 }
 
-/// Removes all that the data group has of a topic, but for its definition.
+/// Removes all of the data group's records for a topic, except its definition.
 pub fn forget(batch: &mut Batch, topic: TopicNumber) -> Result<(), Error> {
     clear_under(batch, EXTENTS.key(&topic))?;
     clear_under(batch, MESSAGES.key(&topic))?;

@@ -1,12 +1,13 @@
-//! The write-ahead log, looked through before RocksDB replays it.
+//! Inspects the write-ahead log before RocksDB replays it.
 //!
-//! RocksDB takes the first record that is not whole for the end of the log. That is right for what was being written when
-//! the machine died: nobody was told that it is there. If later commits follow, the record was damaged afterwards, and
-//! commits that were acknowledged would be gone without a word (I12).
+//! RocksDB treats the first invalid record as the end of the log. That is correct for a record that was being written
+//! during a crash, because it was never acknowledged. If later commits follow, however, the record was corrupted
+//! afterwards, and acknowledged commits would be lost silently (I12).
 //!
-//! The format is described in RocksDB's wiki, "Write Ahead Log File Format": blocks of 32 KiB with records, each with its
-//! checksum. What does not fit into a block goes on in the next one. Every commit begins with its sequence number and how
-//! many it takes, so that a missing one is noticed. One that is synced has a mark behind them.
+//! The format is described in RocksDB's wiki under "Write Ahead Log File Format". The log consists of 32 KiB blocks of
+//! checksummed records, and a commit that does not fit into a block continues in the next. Every commit starts with its
+//! sequence number and the count of numbers it uses, so a missing commit can be detected. In a synced commit, a marker
+//! follows these two fields.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -15,33 +16,33 @@ use std::path::{Path, PathBuf};
 use rocksdb::WriteBatch;
 
 const BLOCK_BYTES: usize = 32 << 10;
-/// Checksum, length and type.
+/// The size of a record header: checksum, length and type.
 const HEADER_BYTES: usize = 4 + 2 + 1;
-/// Sequence number, count, and of which kind the first operation is.
+/// The size of a commit header: sequence number, count, and the type of the first operation.
 const COMMIT_HEADER_BYTES: usize = 8 + 4 + 1;
-/// Kind of an operation that only the log has. [`mark_synced`] alone makes one.
+/// The type of a log-only operation. Only [`mark_synced`] writes one.
 const LOG_DATA: u8 = 3;
-/// What RocksDB adds to a checksum, so that one of data with checksums in it differs from these.
+/// The constant with which RocksDB masks checksums, so that checksumming data that contains checksums stays reliable.
 const MASK: u32 = 0xa282_ead8;
 
-/// What the logs of a database hold.
+/// The result of inspecting a database's logs.
 pub(crate) struct Findings {
-    /// The first one.
+    /// The first corruption, if any.
     pub damage: Option<Damage>,
-    /// Where the last whole commit ends; 0 without one.
+    /// The last sequence number of the last complete commit, or 0 if there is none.
     pub last_sequence: u64,
 }
 
-/// Where a log is broken although commits follow.
+/// The location of an invalid record that is followed by valid commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub path: PathBuf,
     pub offset: u64,
-    /// Whether it was whole on the disk once, because an fsync that came later has ended.
+    /// True if a later fsync completed, which proves that the record was once intact on disk.
     pub was_synced: bool,
 }
 
-/// Begins a commit that is synced.
+/// Writes the marker that starts a synced commit.
 pub(crate) fn mark_synced(writes: &mut WriteBatch) {
     writes.put_log_data(b"");
 }
@@ -53,7 +54,7 @@ pub(crate) fn remove(dir: &Path) -> io::Result<()> {
         .try_for_each(|(_, path)| std::fs::remove_file(path))
 }
 
-/// The logs of the database in `dir` with their numbers, in their order.
+/// Returns the logs in `dir` with their numbers, in order.
 fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let mut logs = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -69,14 +70,14 @@ fn logs(dir: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     Ok(logs)
 }
 
-/// Looks through the logs of the database in `dir`. Reads all of them, no more than a replay does.
+/// Inspects the logs in `dir`. It reads all of them, which is no more than a replay reads.
 pub(crate) fn inspect(dir: &Path) -> io::Result<Findings> {
     let logs = logs(dir)?;
     let mut reader = LogReader::default();
     for (log, (_, path)) in logs.iter().enumerate() {
         match File::open(path) {
             Ok(file) => reader.read(log, file)?,
-            // A server that runs here needed it no more. That it runs, the lock will tell.
+            // A server that is running in this directory has removed the log. Taking the lock will detect that server.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
@@ -93,31 +94,33 @@ pub(crate) fn inspect(dir: &Path) -> io::Result<Findings> {
     })
 }
 
-/// Where a record begins: in the how manieth log, at which byte.
+/// The start of a record: the index of its log, and its byte offset.
 #[derive(Clone, Copy, Debug)]
 struct Place {
     log: usize,
     offset: u64,
 }
 
-/// Reads the logs one after the other, in their order.
+/// A parser that reads the logs in order.
 #[derive(Default)]
 struct LogReader {
-    /// The sequence number of the next commit, once there was one. After a torn end the next log goes on with it.
+    /// The expected sequence number of the next commit, once one has been read. After a torn write at the end of a log,
+    /// the next log continues with it.
     next: Option<u64>,
-    /// The first record that is not whole, while nothing proves that it is the end.
+    /// The first invalid record since the last complete commit. It may turn out to be the end of the log.
     broken: Option<Place>,
-    /// A commit of which the end is still to come, and its header as far as it was read.
+    /// A commit whose last record is still to come, with the part of its header read so far.
     open: Option<(Place, Vec<u8>)>,
-    /// The first that is broken and followed by commits.
+    /// The first invalid record that is followed by commits.
     missing: Option<Place>,
-    /// Whether the last commit is behind that and was to be synced: the machine may have died meanwhile.
+    /// True if the last commit comes after `missing` and was meant to be synced. The machine may have crashed during
+    /// that fsync.
     syncing: bool,
-    /// Whether one was, since more was written after it.
+    /// True if such an fsync completed, as shown by a later write.
     was_synced: bool,
 }
 
-/// One record with a checksum that fits.
+/// A record with a valid checksum.
 struct Record<'a> {
     kind: u8,
     payload: &'a [u8],
@@ -133,7 +136,8 @@ impl LogReader {
                 .take(BLOCK_BYTES as u64)
                 .read_to_end(&mut block)?;
             self.read_block(&block, Place { log, offset: start });
-            // What a running server adds meanwhile would not begin where a block does.
+            // Stop at a partial block. Anything that a running server appends meanwhile would not start at a block
+            // boundary.
             if block.len() < BLOCK_BYTES {
                 return Ok(());
             }
@@ -164,7 +168,7 @@ impl LogReader {
         }
     }
 
-    /// The header of a commit that ends with this record.
+    /// Returns the commit's header if this record completes a commit.
     fn header_of_commit(&mut self, record: &Record<'_>, place: Place) -> Option<Vec<u8>> {
         const WHOLE: u8 = 1;
         const FIRST: u8 = 2;
@@ -179,11 +183,11 @@ impl LogReader {
                 self.open = Some((place, part(COMMIT_HEADER_BYTES)));
             }
             MIDDLE | LAST => {
-                // Without a beginning that is what is broken.
+                // If the first fragment is missing, it has already been recorded as invalid.
                 let (_, header) = self.open.as_mut()?;
                 header.extend(part(COMMIT_HEADER_BYTES - header.len()));
             }
-            // Says something about the log, not what was committed.
+            // Other record types hold metadata about the log, not commits.
             _ => return None,
         }
         if record.kind == FIRST || record.kind == MIDDLE {
@@ -192,7 +196,7 @@ impl LogReader {
         self.open.take().map(|(_, header)| header)
     }
 
-    /// What is broken, if this commit does not go on where the last whole one ended.
+    /// Returns the invalid record if this commit does not continue where the last complete one ended.
     fn missing_before(&mut self, header: &[u8], place: Place) -> Option<Place> {
         let (sequence, rest) = header.split_first_chunk()?;
         let (count, _) = rest.split_first_chunk()?;
@@ -201,15 +205,15 @@ impl LogReader {
         let broken = self.broken.take()?;
         let is_missing = match expected {
             Some(expected) => sequence > expected,
-            // Nothing before it is known; of the same log it was a commit all the same.
+            // No earlier commit is known. An invalid record in the same log must still have been a commit.
             None => broken.log == place.log,
         };
         is_missing.then_some(broken)
     }
 }
 
-/// The record at the beginning of what is left of a block, if it is whole, and how many bytes it takes: all of them if
-/// nobody knows where the next one begins.
+/// Parses the record at the start of `bytes`, which is the rest of a block. Returns its length, and the record if it is
+/// valid. If the start of the next record cannot be determined, the length covers all of `bytes`.
 fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
     let [c0, c1, c2, c3, l0, l1, rest @ ..] = bytes else {
         return (bytes.len(), None);
@@ -221,7 +225,7 @@ fn record(bytes: &[u8]) -> (usize, Option<Record<'_>>) {
     else {
         return (bytes.len(), None);
     };
-    // Space that was given to the file and not written to.
+    // Preallocated space that was never written.
     if length == 0 && *kind == 0 {
         return (bytes.len(), None);
     }

@@ -33,7 +33,7 @@ fn request(answer: Vec<u8>) -> RequestRecord {
     }
 }
 
-/// One value of each type, at their longest.
+/// Returns one value of each type, each with its longest encoding.
 fn values() -> Row {
     let decimal = Decimal::new(-(10_i128.pow(38) - 1), 38).unwrap();
     Row(vec![

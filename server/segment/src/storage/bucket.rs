@@ -1,5 +1,5 @@
-//! A storage in S3, Azure or GCS. Each request has a time limit, and after an outage the bucket is paused for a while,
-//! so that statements fail at once instead of each waiting for itself.
+//! The storage backend for S3, Azure and GCS. Every request has a timeout. After an outage, a circuit breaker makes
+//! statements fail immediately, so that they do not each wait for the timeout.
 
 mod circuit_breaker;
 mod conditional_put;
@@ -21,25 +21,26 @@ use self::circuit_breaker::{Pause, is_outage, with_causes};
 use self::conditional_put::EtagForm;
 use super::Versioned;
 
-/// A request gets as much more time as its bytes take at this rate.
+/// A request's timeout is extended by the time that its bytes take at this rate.
 const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 
+/// An object store bucket, or an in-memory store in tests.
 pub(crate) struct Bucket {
     store: Arc<dyn ObjectStore>,
     kind: StorageKind,
     etag_form: Mutex<EtagForm>,
     prefix: String,
-    /// Where requests run. A bucket in memory needs none.
+    /// The runtime on which requests are spawned. An in-memory bucket needs none.
     runtime: Option<Handle>,
     timeout: Duration,
-    /// When the server stops: until when requests are waited for.
+    /// The deadline for requests, set when the server shuts down.
     closing: watch::Receiver<Option<Instant>>,
-    /// Apart, since a bucket that refuses writes may still be read.
+    /// Reads and writes have separate circuit breakers, because a bucket that rejects writes may still be readable.
     reads: Pause,
     writes: Pause,
 }
 
-/// Why a request failed.
+/// The reason why a request failed.
 enum Failure {
     /// The whole bucket is affected.
     Outage(String),
@@ -93,13 +94,13 @@ impl Bucket {
     pub async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let ((store, from), (_, to)) = (self.locate(from)?, self.locate(to)?);
         let request = async move {
-            // Servers differ in how they refuse to copy what is not there.
+            // Servers return different errors for copying a missing object, so check first.
             let Some(source) = unless_missing(store.head(&from).await)? else {
                 return Ok(());
             };
             match store.copy(&from, &to).await {
-                // object_store 0.13 swaps the copy modes of GCS, so a rename that is repeated finds its own copy in the way.
-                // Every 409 has this error too, so the copy is checked. Files that are renamed never change.
+                // object_store 0.13 swaps the copy modes of GCS, so a retried rename fails because its own copy already
+                // exists. Any 409 maps to this error too, so the copy's size is checked. Renamed files are immutable.
                 Err(error @ StoreError::AlreadyExists { .. }) => {
                     let target = unless_missing(store.head(&to).await)?;
                     if target.is_none_or(|target| target.size != source.size) {
@@ -127,7 +128,7 @@ impl Bucket {
         let ((store, path), Range { start, end }) = (self.locate(path)?, range);
         let request = async move {
             let found = unless_missing(store.get_range(&path, start..end).await);
-            // A range beyond the end is an error of the file, not of the bucket.
+            // A range past the end means that the file is truncated, not that the bucket has failed.
             if found.as_ref().is_err_and(|error| !is_outage(error))
                 && store
                     .head(&path)
@@ -168,7 +169,8 @@ impl Bucket {
         self.writes.end();
     }
 
-    /// `Path::from` would escape `%` and `~` a second time.
+    /// Returns the store and the full path. Uses `Path::parse`, because `Path::from` would escape `%` and `~` a second
+    /// time.
     fn locate(&self, path: &str) -> io::Result<(Arc<dyn ObjectStore>, Path)> {
         let path = Path::parse(format!("{}/{path}", self.prefix)).map_err(io::Error::other)?;
         Ok((Arc::clone(&self.store), path))
@@ -186,7 +188,7 @@ impl Bucket {
         pause.check()?;
         let limit = self.timeout + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN);
         let closing = self.closing.clone();
-        // Ends by itself within the limit, also if nobody waits for it any more.
+        // The task finishes within the timeout even if the caller has stopped waiting for it.
         let task = runtime.spawn(async move {
             tokio::select! {
                 answer = request => answer.map_err(Failure::from),
@@ -199,7 +201,7 @@ impl Bucket {
             .unwrap_or_else(|_| Err(Failure::Request("the request could not be made".to_owned())));
         match &answer {
             Err(Failure::Outage(cause)) => pause.begin(self.timeout / 4, cause),
-            // Users are not told the cause, so administrators need it in the log.
+            // Users do not see the cause, so it is logged for administrators.
             Err(Failure::Request(cause)) => tracing::warn!(cause, "a bucket rejected a request"),
             Ok(_) => pause.end(),
         }

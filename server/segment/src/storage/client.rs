@@ -1,4 +1,5 @@
-//! Clients of buckets. Their address comes from SQL, so they follow no redirect and reach no metadata service.
+//! Builds object store clients. Endpoints come from SQL, so to prevent server-side request forgery the clients do not
+//! follow redirects or connect to cloud metadata services.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use reqwest_of_object_store::{Client, redirect};
 
 use crate::credentials::Credentials;
 
-/// A failed request is retried for this long, plus one backoff at most. That outlasts throttling and leaves a statement time.
+/// A failed request is retried for this long, plus at most one backoff. That outlasts throttling and still leaves time
+/// for the statement.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -24,7 +26,7 @@ const RETRIES_MAX: usize = 100;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Metadata services outside of the link-local networks: Alibaba, Azure, Oracle, AWS, EKS, Google.
+/// The metadata services outside the link-local ranges: Alibaba, Azure, Oracle, AWS, EKS and Google.
 const METADATA_SERVICES: [IpAddr; 6] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
@@ -34,7 +36,7 @@ const METADATA_SERVICES: [IpAddr; 6] = [
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// Whether no bucket can be there.
+/// Returns whether the IP address is link-local or belongs to a metadata service.
 pub(crate) fn is_forbidden(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_link_local = match address {
@@ -44,7 +46,8 @@ pub(crate) fn is_forbidden(address: IpAddr) -> bool {
     is_link_local || METADATA_SERVICES.contains(&address)
 }
 
-/// Makes no request. Without credentials the library looks for the machine's role; such a storage has no endpoint of its own.
+/// Builds a client without sending a request. Without credentials, the library uses the machine's own cloud role. Such
+/// a storage cannot have a custom endpoint.
 pub(crate) fn build(
     def: &StorageDef,
     credentials: Option<&Credentials>,
@@ -126,7 +129,8 @@ fn gcs(def: &StorageDef, credentials: Option<&Credentials>) -> GoogleCloudStorag
     builder.with_bucket_name(&def.base)
 }
 
-/// Checks what a name stands for each time it is looked up. An endpoint that is an address was checked with its definition.
+/// An HTTP connector and DNS resolver that rejects forbidden IP addresses on every lookup. An endpoint that is itself
+/// an IP address is checked when the storage is defined.
 #[derive(Debug)]
 struct Guarded;
 

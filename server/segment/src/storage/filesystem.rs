@@ -1,4 +1,5 @@
-//! A storage on a file system. object_store's own never syncs, and hides its temporary files.
+//! The storage backend for a local directory. object_store's own backend is not used, because it never calls fsync and
+//! hides its temporary files.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -12,7 +13,7 @@ use object_store::UpdateVersion;
 use super::Versioned;
 use crate::names::UNFINISHED;
 
-/// Folders come with their first file and go with their last.
+/// A storage in a local directory. Subdirectories are created with their first file and removed with their last.
 pub(crate) struct Folder {
     pub root: PathBuf,
     pub before_change: fn() -> io::Result<()>,
@@ -33,7 +34,7 @@ impl Folder {
             self.sync_folder(parent(&target))
         };
         write().inspect_err(|_| {
-            // A full disk gets its room back.
+            // Free the space, in case the disk is full.
             let _ = fs::remove_file(&unfinished);
         })
     }
@@ -82,7 +83,7 @@ impl Folder {
         Ok(Some(bytes.into()))
     }
 
-    /// The content is its own version.
+    /// Reads a whole file. Its contents serve as its version.
     pub fn get_versioned(&self, path: &str) -> io::Result<Option<Versioned>> {
         let version = UpdateVersion {
             e_tag: None,
@@ -105,7 +106,7 @@ impl Folder {
         Ok(is_unchanged)
     }
 
-    /// For its owner only, as the data folder is.
+    /// Creates a directory and its parents, accessible only to the owner, like the data directory.
     fn make_folder(&self, folder: &Path) -> io::Result<()> {
         if folder.is_dir() {
             return Ok(());
@@ -115,7 +116,7 @@ impl Folder {
         self.sync_folder(parent(folder))
     }
 
-    /// Makes it durable that a file has left the folder, and removes the folders that are empty.
+    /// Removes `directory` and its parents while they are empty, then syncs so that a file's removal is durable.
     fn leave(&self, mut folder: &Path) -> io::Result<()> {
         while folder != self.root && unless_missing(self.change(|| fs::remove_dir(folder))).is_ok()
         {

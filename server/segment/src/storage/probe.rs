@@ -1,4 +1,4 @@
-//! The test behind STORAGE CHECK: which operations work on a storage, and which of its settings are a risk.
+//! The probe behind STORAGE CHECK. It tests which operations work on a storage and detects risky bucket settings.
 
 use std::io;
 
@@ -22,7 +22,7 @@ pub struct Probe {
     pub warnings: Vec<Warning>,
 }
 
-/// A risk in a bucket that works otherwise.
+/// A risky setting of a bucket that otherwise works.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Warning {
     KeepsVersions,
@@ -54,7 +54,7 @@ impl Probe {
 }
 
 impl Storage {
-    /// Does to a small file all that is done to segments and leases.
+    /// Tests every operation that segments and leases need, using a small file.
     pub async fn probe(&self) -> Probe {
         if let Err(error) = self.put(FILE, CONTENT.into()).await {
             return self.probe_reads(error).await;

@@ -21,7 +21,7 @@ fn family() -> impl Strategy<Value = Family> {
     prop_oneof![Just(Family::Rows), Just(Family::Meta)]
 }
 
-/// Few keys, so that the steps meet.
+/// Generates keys from a small set, so that steps often touch the same key.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     vec(1_u8..5, 1..3)
 }
@@ -78,7 +78,7 @@ fn advance(model: &mut Model, step: &Step) {
     }
 }
 
-/// Without the format version, which every store has.
+/// The start of the checked range. It excludes the format version record, which every store has.
 const META_FROM: &[u8] = &[1, 0xff];
 
 fn check(reader: &impl Reader, model: &Model, from: &[u8], to: &[u8]) {

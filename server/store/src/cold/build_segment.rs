@@ -1,5 +1,5 @@
-//! The one operation that makes segments: the live rows of a range go into a new file. Over hot rows it is a flush, over
-//! segments a compaction.
+//! Builds a segment by writing the live rows of a range to a new file. This is a flush if the range holds hot rows, and
+//! a compaction if it holds segments.
 
 use std::sync::Arc;
 
@@ -19,27 +19,28 @@ use crate::snapshot::Snapshot;
 
 const BATCH_ROWS: usize = 8_192;
 
-/// Parquet cuts bounds, but keeps a maximum whole that it cannot round up.
+/// Longer bounds are discarded. Parquet truncates bounds, but keeps a maximum at full length if it cannot round it up.
 const BOUND_BYTES_MAX: usize = 64;
 
-/// Makes the file of a segment in memory, step by step.
+/// A builder that encodes a segment's file in memory, one batch at a time.
 pub struct Maker {
     begun: Begun,
     table: Arc<TableDef>,
     batches: Batches,
     writer: Writer,
-    /// Of the rows so far.
+    /// The range of the rows written so far.
     seqs: Option<SeqRange>,
 }
 
-/// A file that no storage has yet.
+/// An encoded segment that has not been written to a storage yet.
 pub struct Made {
     segment: Segment,
     bytes: Bytes,
 }
 
 impl Maker {
-    /// The snapshot is that of the segment's own position: each row that is dead under its name must be in the file.
+    /// Starts building. `snapshot` must be taken exactly at the segment's `BeginSegment` command, because every row
+    /// that is later marked dead under the segment's name must be in the file.
     pub fn new(snapshot: &Snapshot, layouts: &Arc<Layouts>, begun: Begun) -> Result<Self, Error> {
         let table = Arc::clone(layouts.current());
         let reader = SliceReader::new(
@@ -62,7 +63,7 @@ impl Maker {
         })
     }
 
-    /// Takes the next rows; false after the last.
+    /// Encodes the next batch of rows. Returns false when there are no more.
     pub async fn step(&mut self) -> Result<bool, Error> {
         let Some(columns) = self.batches.next(BATCH_ROWS, usize::MAX).await? else {
             return Ok(false);
@@ -76,7 +77,7 @@ impl Maker {
         Ok(true)
     }
 
-    /// `None` if no row lived in the range.
+    /// Finishes the file. Returns `None` if the range had no live rows.
     pub fn finish(self, now: Timestamp) -> Result<Option<Made>, Error> {
         let Some((written, seqs)) = self.writer.finish()?.zip(self.seqs) else {
             return Ok(None);
@@ -109,7 +110,7 @@ impl Maker {
 }
 
 impl Made {
-    /// The segment may be added once this has returned.
+    /// Writes the file to the storage. The segment may be added only after this has returned.
     pub async fn store(self, storage: &Storage) -> Result<Segment, Error> {
         storage
             .put(

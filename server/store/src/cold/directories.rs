@@ -1,6 +1,7 @@
-//! The folders of slices: which one a slice gets, and making it show what the database lists.
+//! The storage directories of slices: choosing one for a slice, and reconciling its contents with the database.
 //!
-//! One thread does all of this, and makes all segments: no file is under way while a folder is put in order.
+//! A single thread does this work and also builds all segments, so no file is being written while a directory is
+//! reconciled.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +20,8 @@ use crate::layout::Layouts;
 use crate::meta::{self, FOLDERS, REPLACED, Replaced};
 use crate::snapshot::Snapshot;
 
-/// Where new files of a slice go, unless [`avoid_others`] finds the folder taken.
+/// Chooses the directory for a slice's new files. Pass the result to [`avoid_collision`], because the directory may be
+/// taken.
 pub fn choose(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<SliceFolder, Error> {
     let of_user = match scope {
         Scope::User(user) if table.options.use_user_storage => meta::USERS
@@ -50,8 +52,10 @@ pub fn choose(snapshot: &Snapshot, table: &TableDef, scope: &Scope) -> Result<Sl
     })
 }
 
-/// Adds the table's number to the name while the folder is that of another slice, as of a dropped table of the same name, or
-/// has a manifest that this database does not know: its files may be the only copy of their rows.
+/// Appends the table number to the directory's name until the directory is free.
+///
+/// A directory is taken if it belongs to another slice, such as one of a dropped table with the same name. It is also
+/// taken if it has a manifest that this database does not know, because its files may be the only copy of their rows.
 pub async fn avoid_others(
     snapshot: &Snapshot,
     storage: &Storage,
@@ -80,7 +84,7 @@ fn manifest_path(place: &Place) -> String {
     format!("{}/{}", place.folder, names::MANIFEST)
 }
 
-/// Whether a segment is in that folder, and has the table's current columns.
+/// Returns whether a segment is in this directory and has the table's current columns.
 pub fn is_current(
     layouts: &Layouts,
     folder: &SliceFolder,
@@ -97,10 +101,11 @@ pub fn is_current(
         && shape(version_of(layouts, segment)?) == shape(layouts.current()))
 }
 
-/// Writes the manifest, then moves away each file that it does not list; a crash leaves no manifest without its files. A
-/// folder without segments goes, and is free for others.
+/// Reconciles a directory with the database. Writes the manifest first and then moves unlisted files to `.replaced/`,
+/// so that a crash never leaves a manifest without its files. A directory without segments is removed and becomes
+/// available to other slices.
 ///
-/// Everything in the snapshot is durable, and no segment was added since.
+/// Everything in `snapshot` must be durable, and no segment may have been added since it was taken.
 pub async fn put_in_order(
     store: &Store,
     snapshot: &Snapshot,
@@ -119,7 +124,7 @@ pub async fn put_in_order(
         .filter_map(|file| names::segment_of(file))
         .collect();
 
-    // A restored backup lists files that were replaced after it was made.
+    // A restored backup can refer to files that were replaced after it was taken. Move them back.
     for name in listed.difference(&present) {
         let path = names::path(place, *name);
         storage.rename(&names::replaced(&path), &path).await?;
@@ -185,7 +190,8 @@ fn manifest(
     })
 }
 
-/// Before the files are moved, so that none is forgotten. Those of a purged user count as replaced long ago.
+/// Records files as replaced. This happens before they are moved, so that a crash cannot orphan one. A purged user's
+/// files are recorded with time zero, which makes them due for deletion immediately.
 fn note_replaced(
     store: &Store,
     snapshot: &Snapshot,
@@ -217,7 +223,7 @@ fn note_replaced(
 }
 
 impl Replaced {
-    /// Whether a snapshot that may list the file is still read.
+    /// Returns whether a snapshot that may refer to the file is still open.
     pub fn is_in_use(&self, store: &Store) -> Result<bool, Error> {
         store.has_snapshot_before(self.sequence)
     }

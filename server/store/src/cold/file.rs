@@ -1,6 +1,8 @@
-//! A segment's file in the columns that its table has today: found by id, widened, or filled with their initial value.
+//! Reads a segment file in the table's current schema. Columns are matched by id and widened if necessary, and columns
+//! added since are filled with their initial value.
 //!
-//! Columns are positions in the current definition; the position after the last one is `_seq`.
+//! Columns are identified by their position in the current definition. The position after the last column stands for
+//! `_seq`.
 
 use std::sync::Arc;
 
@@ -15,13 +17,13 @@ use crate::layout::Layouts;
 use crate::row_codec::repeated;
 use crate::snapshot::Snapshot;
 
-/// The field id of `_seq`: above that of any column, below those that other programs reserve.
+/// The Parquet field id of `_seq`. It is above every column id and below the ids that other tools reserve.
 const SEQ_FIELD_ID: u32 = 2_000_000_000;
 
-/// Bytes of initial values that one read makes.
+/// The maximum size of the initial values that one read fills in.
 const FILLED_BYTES_MAX: usize = 4 << 20;
 
-/// The columns of a file that is written with this version of a table.
+/// Returns the schema of a file written with this version of a table.
 pub(super) fn schema_of(def: &TableDef) -> SchemaRef {
     let field = |column: &ColumnDef| {
         file_field(
@@ -46,7 +48,7 @@ pub(super) fn schema_of(def: &TableDef) -> SchemaRef {
     ))
 }
 
-/// The type of a column's bounds: what is left of a UUID or of JSON after a cut is just text.
+/// Returns the type of a column's bounds. A truncated UUID or JSON value is only a string.
 pub(super) fn bound_type(data_type: DataType) -> DataType {
     match data_type {
         DataType::Uuid | DataType::Json => DataType::Text,
@@ -62,7 +64,7 @@ pub(crate) fn seqs_of(column: &ArrayRef) -> impl DoubleEndedIterator<Item = SeqI
         .map(|seq| SeqId(seq.cast_unsigned()))
 }
 
-/// The version of the table that a segment was written with.
+/// Returns the version of the table that a segment was written with.
 pub(crate) fn version_of<'a>(
     layouts: &'a Layouts,
     segment: &Segment,
@@ -74,7 +76,7 @@ pub(crate) fn version_of<'a>(
         .def)
 }
 
-/// Where a column is in the file, if it was there when that was written.
+/// Returns the position of a column in the file, or `None` if the column was added later.
 pub(crate) fn position(layouts: &Layouts, segment: &Segment, column: usize) -> Option<usize> {
     match layouts.current().columns.get(column) {
         Some(column) => segment
@@ -85,7 +87,7 @@ pub(crate) fn position(layouts: &Layouts, segment: &Segment, column: usize) -> O
     }
 }
 
-/// What the record of a segment says of a column.
+/// Returns a column's statistics from the segment's record, without opening the file.
 pub(crate) fn bounds(
     layouts: &Layouts,
     segment: &Segment,
@@ -131,7 +133,7 @@ fn widened(layouts: &Layouts, column: usize, stored: ArrayRef) -> Result<ArrayRe
     }
 }
 
-/// An open segment.
+/// An open segment, read in the table's current schema.
 pub(crate) struct SegmentFile {
     pub reader: Reader,
     layouts: Arc<Layouts>,
@@ -153,7 +155,8 @@ impl SegmentFile {
         })
     }
 
-    /// Rows that may be read at once. A row group bounds what is stored, but not what was added to the table since.
+    /// Returns how many rows may be read in one call. The row group size limits the stored data, but not the values
+    /// filled in for columns added since.
     pub fn rows_max(&self) -> usize {
         let (current, stored) = (self.layouts.current(), &self.reader.segment().columns);
         let newest_stored = stored.iter().map(|column| column.id).max();
@@ -194,7 +197,7 @@ impl SegmentFile {
         columns.iter().zip(positions).map(array).collect()
     }
 
-    /// The rows of a row group in runs, with the bounds of these columns in each.
+    /// Splits a row group into runs, and returns the statistics of these columns for each run.
     pub fn bounded_runs(
         &self,
         group: usize,

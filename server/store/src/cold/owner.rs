@@ -20,7 +20,8 @@ use crate::meta::{STORAGE_OWNERS, STORAGES};
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct DirectoryId {
     inode: u64,
-    /// Since 1970. It tells a directory from an earlier one with the same inode number. Some file systems have none.
+    /// The birth time since the Unix epoch. It distinguishes the directory from an earlier one with the same inode
+    /// number. Some file systems do not record it.
     born: Option<Duration>,
 }
 
@@ -41,13 +42,14 @@ impl DirectoryId {
         })
     }
 
-    /// Whether the birth time is reported also depends on the kernel and the container runtime, which may change.
+    /// Compares birth times only if both are known, because their availability also depends on the kernel and the
+    /// container runtime, which may change.
     fn matches(self, other: Self) -> bool {
         self.inode == other.inode && self.born.zip(other.born).is_none_or(|(a, b)| a == b)
     }
 }
 
-/// Whether this data directory is a copy of the one that owns the storage.
+/// Returns whether this data directory is a copy of the one that owns the storage.
 pub fn is_copy(store: &Store, storage: &str) -> Result<bool, Error> {
     match STORAGE_OWNERS.get(&store.snapshot(), storage)? {
         Some(owner) => Ok(!owner.matches(DirectoryId::of(store)?)),
@@ -73,7 +75,7 @@ pub fn take_unowned(store: &Store) -> Result<(), Error> {
     Ok(())
 }
 
-/// Forgets the owner of a storage that is being dropped.
+/// Deletes the owner record of a storage that is being dropped.
 pub fn forget(batch: &mut Batch, storage: &str) {
     STORAGE_OWNERS.delete(batch, storage);
 }

@@ -1,7 +1,8 @@
-//! Makes a database from the folder of the storage `local` alone: tables from manifests, keys from files.
+//! Rebuilds a database from the storage `local` alone. Table definitions come from the manifests, and primary key
+//! entries from the segment files. No file is modified.
 //!
-//! Of two rows with one key the higher seq wins. A row that is marked dead stays dead: its newer version may have been
-//! deleted while it was hot. No file is changed.
+//! If two rows have the same key, the one with the higher sequence number is kept. A row that is marked dead stays
+//! dead, because its newer version may have been deleted before it was flushed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -26,17 +27,18 @@ use crate::list_slices::{Census, Having};
 use crate::meta::{self, AtRisk, Replaced, Whole};
 use crate::slice::SliceReader;
 
-/// Keys of one commit.
+/// The number of primary key entries per commit.
 const COMMIT_ROWS: u64 = 10_000;
 
-/// What came back.
+/// The numbers of tables and rows that were recovered.
 #[derive(Debug, Default)]
 pub struct Recovered {
     pub tables: usize,
     pub rows: u64,
 }
 
-/// Whether there are manifests and no database. An empty one would take their folders for its own.
+/// Returns whether there are manifests but no database. The server must not start then, because an empty database would
+/// treat their directories as its own.
 pub fn is_database_lost(database: &Path, local: &Path) -> Result<bool, Error> {
     if fs::read_dir(database).is_ok_and(|mut entries| entries.next().is_some()) || !local.exists() {
         return Ok(false);
@@ -51,8 +53,8 @@ pub fn is_database_lost(database: &Path, local: &Path) -> Result<bool, Error> {
     Ok(walk(local, &mut at_manifest)?.is_break())
 }
 
-/// Builds the database beside its place and renames it, so that a crash leaves none. Every user with files gets a locked
-/// account but `root`, which the first start makes.
+/// Rebuilds the database in a temporary directory and renames it into place, so that a crash leaves no partial
+/// database. Every user with files gets a locked account, except `root`, which the first start creates.
 pub fn rebuild(
     database: &Path,
     local: &Path,
@@ -117,7 +119,7 @@ fn unrecoverable(path: &Path, reason: &impl ToString) -> Error {
     }
 }
 
-/// The folder of a file below `top`, as a place in `local`.
+/// Returns the directory of `file`, relative to `top`, as a location in `local`.
 fn place_of(file: &Path, top: &Path) -> Option<Place> {
     let folder = file
         .parent()?
@@ -131,13 +133,15 @@ fn place_of(file: &Path, top: &Path) -> Option<Place> {
     })
 }
 
+/// A table that was found in the manifests.
 struct FoundTable {
-    /// The first manifest that named it.
+    /// The first manifest that mentioned the table.
     manifest: PathBuf,
-    /// Oldest first.
+    /// The schema versions, oldest first.
     versions: Vec<TableDef>,
 }
 
+/// The state of a recovery in progress.
 struct Recovery<'a> {
     store: Store,
     local: &'a Path,
@@ -194,15 +198,15 @@ impl Recovery<'_> {
             meta::REPLACED.put(&mut batch, &(file.at, name), &file);
         }
         meta::LAST_SEQ.put(&mut batch, &GroupId::LOCAL, &self.last_seq);
-        // So the start raises the resume floor, and every live query loads anew (I6).
+        // This makes the next start raise the resume floor, so that every live query resyncs (I6).
         meta::AT_RISK.put(&mut batch, &Whole, &AtRisk::Everything);
         batch.commit(Sync::Yes)?;
         self.store.flush()?;
         Ok(recovered)
     }
 
-    /// Refuses two tables with one name or one number. Nothing says which is the live one: after a backup was restored, it may
-    /// be the older.
+    /// Registers a schema version. Fails if two different tables have the same name or number, because nothing shows
+    /// which one is current. After a backup was restored, it may be the older one.
     fn learn(&mut self, manifest: &Path, mut version: TableDef) -> Result<(), Error> {
         TableOptions::LOCAL_STORAGE.clone_into(&mut version.options.storage_id);
         let number = self
@@ -287,7 +291,8 @@ impl Recovery<'_> {
         batch.commit(Sync::No)
     }
 
-    /// Two folders of a slice may both list some rows, if one manifest is late: the newer segment has replaced the other.
+    /// Registers a segment. If a manifest is out of date, two directories of a slice may list the same rows. The newer
+    /// segment then replaces the older one.
     fn put_segment(
         &self,
         batch: &mut Batch,
@@ -315,7 +320,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Says how many rows the table has.
+    /// Rebuilds a table's primary key entries, and returns its number of rows.
     fn put_keys(&self, layouts: &Arc<Layouts>) -> Result<u64, Error> {
         let (snapshot, table) = (self.store.snapshot(), layouts.current().number);
         let (mut census, mut count) = (Census::new(table, Having::Segments), 0);
@@ -367,7 +372,7 @@ fn locked_account(id: &UserId, now: Timestamp) -> UserRecord {
         email: None,
         authentication: Authentication::Internal,
         storage_id: None,
-        // Seconds since 1970: above the version of any token that was given out.
+        // The current Unix time in seconds is higher than the version of any token issued so far.
         version: u32::try_from(now.unix_ms() / 1_000).unwrap_or(u32::MAX / 2),
         revision: 1,
         created_at: now,

@@ -16,7 +16,7 @@ use crate::{
     Bounds, Columns, Direction, Filter, Lookup, SliceReader, Store, StoreOptions, Wanted, row_codec,
 };
 
-/// One slice whose n-th row has the seq n + 1.
+/// A slice in which row n has the sequence number n + 1.
 struct Sample {
     store: Store,
     layouts: Arc<Layouts>,
@@ -46,7 +46,8 @@ impl Sample {
         }
     }
 
-    /// Rows of their own seq and a text, so that the pages of the two columns end in different places.
+    /// Creates rows that hold their own sequence number and a string, so that the two columns have different page
+    /// boundaries.
     fn numbered(store: Store, count: i64, text_bytes: usize) -> Self {
         let row = |n: i64| {
             Row(vec![
@@ -135,7 +136,7 @@ fn in_memory() -> Store {
     Store::open_in_memory().unwrap()
 }
 
-/// Without a cache, so that each read sees the file as it is.
+/// Opens a store without a cache, so that every read goes to the file.
 fn on_disk(folder: &TempDir) -> Store {
     let files = FileOptions {
         local: Some(folder.path().join("storage")),
@@ -158,7 +159,8 @@ fn numbers(array: &ArrayRef) -> &[i64] {
     array.as_primitive::<Int64Type>().values()
 }
 
-/// The first column is at least `min` and a multiple of `step`. Counts the rows that it sees.
+/// Returns a filter for rows whose first column is at least `min` and a multiple of `step`. It counts the rows that it
+/// evaluates in `seen`.
 fn multiples(min: i64, step: i64, seen: Arc<AtomicUsize>) -> Filter {
     Filter {
         columns: vec![0, 1],
@@ -203,7 +205,7 @@ fn i14_any_scan_gives_the_live_rows_in_order() {
     let sample = Sample::numbered(in_memory(), 14_000, 900);
     let is_dead =
         |n: u64| n <= 13_000 && (n.is_multiple_of(7) && n < 6_000 || (7_000..9_500).contains(&n));
-    // The second has two row groups.
+    // The second segment has two row groups.
     for segment in [sample.flush(1, 2_000), sample.flush(2_001, 13_000)] {
         let dead = (segment.seqs.first.0..=segment.seqs.last.0).filter(|n| is_dead(*n));
         commit(&sample.store, |batch| {
@@ -293,7 +295,7 @@ fn large_rows_are_decoded_a_few_at_a_time() {
 
 #[test]
 fn no_flipped_bit_gives_a_wrong_row() {
-    // One file comes whole, the other block by block.
+    // The small file is fetched whole, and the large one block by block.
     for (rows, flips) in [(200, 1_800), (40_000, 200)] {
         let folder = tempfile::tempdir().unwrap();
         let sample = Sample::numbered(on_disk(&folder), rows, 0);

@@ -43,11 +43,11 @@ impl Store {
                 compact(family, Some(&range.start), Some(&range.end));
             }
         }
-        // These two are not ordered by user.
+        // These two column families are not ordered by user.
         compact(Family::Requests, None, None);
         compact(Family::Meta, None, None);
 
-        // Without room to grow, the next flush starts a new MANIFEST, which lists only the current files.
+        // With the size limit at its minimum, the next flush starts a new MANIFEST, which lists only the current files.
         self.limit_manifest(1, 0)?;
         let mut batch = self.batch();
         COUNTERS.put(&mut batch, ERASURE_COUNTER, &purged_until.unix_ms());

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Every key of every family.
+/// The keys and values of all column families.
 type Contents = BTreeMap<(Family, Vec<u8>), Vec<u8>>;
 
 fn contents(store: &Store) -> Contents {
@@ -25,7 +25,7 @@ fn contents(store: &Store) -> Contents {
     found
 }
 
-/// Copies the files of a database, again if background work changed them meanwhile.
+/// Copies the files of a database, and retries if background work changed them in the meantime.
 fn copy_folder(from: &Path, to: &Path) {
     loop {
         let before = listing(from);
@@ -52,7 +52,7 @@ fn listing(dir: &Path) -> BTreeMap<String, u64> {
         .collect()
 }
 
-/// The log that is written to: log names rise.
+/// Returns the active log, which has the highest number.
 fn newest_log(dir: &Path) -> PathBuf {
     let name = listing(dir)
         .into_keys()
@@ -64,11 +64,11 @@ fn newest_log(dir: &Path) -> PathBuf {
 
 #[derive(Clone, Debug)]
 struct Commit {
-    /// Keys that are put (or deleted, if the value is none) in each of three families.
+    /// The keys to write in each of three column families. A value of `None` deletes the key.
     writes: Vec<(u8, Option<u16>)>,
     sync: bool,
     flush: bool,
-    /// Where the log of a copy taken after this commit is cut.
+    /// The point at which the log of a copy taken after this commit is truncated.
     cut: Option<u16>,
 }
 
@@ -131,7 +131,7 @@ proptest! {
             let log = fs::OpenOptions::new().write(true).open(newest_log(&copy)).unwrap();
             let length = log.metadata().unwrap().len();
             log.set_len(length * u64::from(cut) / u64::from(u16::MAX)).unwrap();
-            // The machine may have died at any point of the log, also before its first fsync was noted.
+            // The machine may crash at any point in the log, even before the first fsync was recorded.
             fs::remove_file(copy.join(crate::sync_marker::FILE_NAME)).unwrap();
             let survived = contents(&Store::open(&copy, &options).unwrap());
             let number = states.iter().rposition(|state| *state == survived);
@@ -207,7 +207,7 @@ fn a_lock_that_cannot_be_made_is_not_held_by_another_process() {
     assert!(matches!(error, Some(Error::Open { .. })), "{error:?}");
 }
 
-/// RocksDB would take it for an empty folder, and remove the rest at the second start.
+/// RocksDB would treat the directory as empty, and delete the remaining files on the second start.
 #[test]
 fn a_copy_that_was_broken_off_is_refused_and_stays_as_it_is() {
     let home = tempfile::tempdir().unwrap();
@@ -226,7 +226,7 @@ fn a_copy_that_was_broken_off_is_refused_and_stays_as_it_is() {
     }
 }
 
-/// It makes a manifest, `CURRENT` and the first log, in this order.
+/// The first start creates a manifest, `CURRENT` and the first log, in this order.
 #[test]
 fn a_first_start_that_was_killed_is_begun_again() {
     let home = tempfile::tempdir().unwrap();
@@ -245,7 +245,7 @@ fn a_first_start_that_was_killed_is_begun_again() {
     }
 }
 
-/// Rows fill a family of this size long before their keys do.
+/// Returns options with a write buffer so small that rows fill it long before their keys do.
 fn small() -> StoreOptions {
     StoreOptions {
         write_buffer_bytes: 1 << 20,
@@ -253,7 +253,7 @@ fn small() -> StoreOptions {
     }
 }
 
-/// More than fits into memory: the first of them are in files at the end, the others in the log.
+/// Writes more than fits into the memtables, so that the first rows end up in SST files and the rest in the log.
 fn fill(dir: &Path) {
     let store = Store::open(dir, &small()).unwrap();
     insert(&store, 0..60);
@@ -262,7 +262,7 @@ fn fill(dir: &Path) {
     }
 }
 
-/// A long row with its key for each number, in one commit.
+/// Inserts a long row and its key for each number, with one commit per number.
 fn insert(store: &Store, numbers: Range<u8>) {
     for number in numbers {
         let mut batch = store.batch();
@@ -272,7 +272,7 @@ fn insert(store: &Store, numbers: Range<u8>) {
     }
 }
 
-/// How many of them are there, from the first on. None lacks its row or its key.
+/// Counts the inserted rows from the first one, and checks that none lacks its row or its key.
 fn inserted(store: &Store) -> u8 {
     let contents = contents(store);
     let numbers = |wanted: Family| -> Vec<u8> {
@@ -309,10 +309,10 @@ fn i12_a_missing_log_is_no_empty_one() {
     assert_eq!(inserted(&Store::open(dir, &options).unwrap()), in_files);
 }
 
-/// What the first flush has left when the process is killed in the middle of it.
+/// Returns a directory as it is left when the process is killed during its first flush.
 fn killed_in_first_flush(home: &Path) -> PathBuf {
     let mut settings = database_options(&small());
-    // Bytes a second: a flush takes longer than a copy, mostly.
+    // Limit the bytes per second, so that a flush usually takes longer than a copy.
     settings.set_ratelimiter(4_000, 100_000, 10);
     for attempt in 0.. {
         let [dir, killed] = ["data", "killed"].map(|name| home.join(format!("{name}-{attempt}")));
@@ -343,13 +343,13 @@ fn i12_the_older_of_two_logs_is_missed() {
         }
         let error = Store::open(&copy, &small()).err();
         assert!(matches!(error, Some(Error::MissingLog { .. })), "{error:?}");
-        // The newer one has nothing to go on from.
+        // The newer log cannot be replayed without the older one.
         let store = Store::recover(&copy, &small()).unwrap();
         assert_eq!(inserted(&store), 0);
     }
 }
 
-/// The process was killed in the middle of a flush, and not the first one.
+/// The process was killed during a flush other than the first.
 #[test]
 fn i12_the_older_of_two_logs_is_read_up_to_its_damage() {
     let home = tempfile::tempdir().unwrap();
@@ -362,7 +362,7 @@ fn i12_the_older_of_two_logs_is_read_up_to_its_damage() {
     fs::copy(&newer, copy.join(newer.file_name().unwrap())).unwrap();
     let older = logs(&copy).remove(0);
     let mut bytes = fs::read(&older).unwrap();
-    // In the last row but one. Rows consist of their number.
+    // Corrupt the second-to-last row. Each row consists of its number, repeated.
     let place = bytes.len() - 15_000;
     let damaged = bytes[place];
     bytes[place] ^= 1;

@@ -83,7 +83,7 @@ proptest! {
         let store = Store::open_in_memory().unwrap();
         let slices = ["ann", "bob"].map(slice);
         let slices = [&slices[0], &slices[1], &Slice::new(TableNumber(8), &user("ann"))];
-        // slice, key -> seq
+        // The model maps a slice and a key to a sequence number.
         let mut model: BTreeMap<(usize, i64), u64> = BTreeMap::new();
         let mut deletes: Vec<(usize, Tombstone)> = Vec::new();
         let mut batch = store.batch();
@@ -154,7 +154,7 @@ fn i8_a_scan_stays_in_its_slice() {
 #[test]
 fn keys_are_walked_in_both_directions_within_their_range_and_slice() {
     let store = Store::open_in_memory().unwrap();
-    // Sequence numbers against the order of the keys.
+    // The sequence numbers run opposite to the key order.
     for (name, key, seq) in [
         ("ann", 1, 9),
         ("ann", 2, 8),

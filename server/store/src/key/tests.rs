@@ -19,7 +19,7 @@ fn compare(a: &[Value], b: &[Value]) -> Ordering {
         .unwrap_or(Ordering::Equal)
 }
 
-/// The types of a key, and two keys of these types.
+/// Generates the column types of a key, and two keys of those types.
 fn two_keys() -> impl Strategy<Value = (Vec<DataType>, Vec<Value>, Vec<Value>)> {
     vec(data_type(), 1..4)
         .prop_flat_map(|types| (Just(types.clone()), values(&types), values(&types)))
@@ -33,7 +33,7 @@ proptest! {
         prop_assert_eq!(encode(&a).cmp(&encode(&b)), compare(&a, &b));
     }
 
-    /// Neighbours by one changed column: what random pairs rarely are.
+    /// Compares keys that differ in one column only, which random pairs rarely do.
     #[test]
     fn i5_key_order_is_value_order_in_each_column(
         (a, b) in vec(data_type(), 1..4)

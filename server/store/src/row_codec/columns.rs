@@ -1,4 +1,4 @@
-//! Rows into Arrow arrays, column by column.
+//! Decodes stored rows directly into Arrow arrays.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ mod text;
 
 use text::Texts;
 
-/// Collects some columns of rows into a record batch.
+/// A set of Arrow builders that decodes selected columns of stored rows into a record batch.
 pub struct ColumnBuilders {
     layouts: Arc<Layouts>,
     schema: SchemaRef,
@@ -29,24 +29,27 @@ pub struct ColumnBuilders {
     rows: usize,
 }
 
+/// An output column with its builder.
 struct Column {
     source: Source,
     builder: Builder,
 }
 
+/// The origin of an output column's values.
 #[derive(Clone, Copy)]
 enum Source {
-    /// Position in the current definition.
+    /// A table column, by its position in the current definition.
     Column(usize, DataType),
     Seq,
 }
 
 impl ColumnBuilders {
-    /// `projection` gives positions in the current definition; the position after the last column is `_seq`.
+    /// Creates builders for `projection`, which lists positions in the current definition. The position after the last
+    /// column stands for `_seq`.
     ///
     /// # Panics
     ///
-    /// If a position is larger.
+    /// If a position is greater than that.
     #[must_use]
     pub fn new(layouts: &Arc<Layouts>, projection: &[usize], capacity: usize) -> Self {
         let defined = &layouts.current().columns;
@@ -83,13 +86,13 @@ impl ColumnBuilders {
         &self.schema
     }
 
-    /// Rows since the last [`finish`](Self::finish).
+    /// Returns the number of rows appended since the last [`finish`](Self::finish).
     #[must_use]
     pub fn rows(&self) -> usize {
         self.rows
     }
 
-    /// Adds a row. After an error the builders cannot be used any more.
+    /// Appends a row. After an error, the builders must not be used again.
     pub fn append(&mut self, seq: SeqId, row: &[u8]) -> Result<(), Error> {
         let stored = Stored::parse(&self.layouts, row)?;
         for column in &mut self.columns {
@@ -114,7 +117,7 @@ impl ColumnBuilders {
         Ok(())
     }
 
-    /// The rows so far; the builders start again.
+    /// Returns the appended rows and resets the builders.
     pub fn finish(&mut self) -> Result<RecordBatch, Error> {
         let arrays = self
             .columns
@@ -128,13 +131,14 @@ impl ColumnBuilders {
     }
 }
 
-/// A column in which every row has the same value, which is of that type.
+/// Builds an array that repeats `value`, which must have the type `data_type`.
 pub(crate) fn repeated(value: &Value, data_type: DataType, rows: usize) -> Result<ArrayRef, Error> {
     let mut builder = Builder::new(data_type, rows);
     (0..rows).try_for_each(|_| builder.append_value(value))?;
     builder.finish()
 }
 
+/// The Arrow builder for one column type.
 enum Builder {
     Boolean(BooleanBuilder),
     SmallInt(Int16Builder),
@@ -143,10 +147,10 @@ enum Builder {
     Float(Float32Builder),
     Double(Float64Builder),
     Decimal(Decimal128Builder),
-    /// Also JSON and UUID. Checked once for all rows, at the end.
+    /// TEXT and JSON. UTF-8 is validated once for all rows, when the array is finished.
     Text(Texts),
     Uuid(Texts),
-    /// Also with zone.
+    /// TIMESTAMP and DATETIME.
     Timestamp(TimestampMicrosecondBuilder),
     Date(Date32Builder),
     Time(Time64MicrosecondBuilder),
@@ -154,7 +158,7 @@ enum Builder {
     Embedding(FixedSizeListBuilder<Float32Builder>, u32),
 }
 
-/// Rows for which room is made at first: most results have fewer.
+/// The initial capacity in rows. Most results have fewer.
 const ROWS_AT_FIRST: usize = 512;
 
 impl Builder {
@@ -287,7 +291,7 @@ impl Builder {
     }
 }
 
-/// Length of a UUID as text.
+/// The length of a UUID as a string.
 const UUID_CHARS: usize = 36;
 
 fn append_uuid(builder: &mut Texts, id: [u8; 16]) {

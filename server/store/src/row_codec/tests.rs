@@ -16,7 +16,7 @@ fn layouts(versions: &[&TableDef]) -> Arc<Layouts> {
     Arc::new(Layouts::new(versions.iter().copied().cloned().collect()))
 }
 
-/// Types of a table's columns and rows of them.
+/// Generates column types and rows of those types.
 fn rows() -> impl Strategy<Value = (Vec<DataType>, Vec<Row>)> {
     vec(data_type(), 1..12).prop_flat_map(|types| {
         let row = types
@@ -27,7 +27,7 @@ fn rows() -> impl Strategy<Value = (Vec<DataType>, Vec<Row>)> {
     })
 }
 
-/// The next version of a table.
+/// Returns the next version of a table.
 fn altered(table: &TableDef, change: impl FnOnce(&mut Vec<ColumnDef>)) -> TableDef {
     let mut table = table.clone();
     table.schema_version += 1;
@@ -35,7 +35,7 @@ fn altered(table: &TableDef, change: impl FnOnce(&mut Vec<ColumnDef>)) -> TableD
     table
 }
 
-/// A cell of an Arrow array as a value.
+/// Converts an element of an Arrow array to a value.
 fn arrow_value(array: &ArrayRef, row: usize, data_type: DataType) -> Value {
     if array.is_null(row) {
         return Value::Null;
@@ -92,7 +92,7 @@ fn arrow_value(array: &ArrayRef, row: usize, data_type: DataType) -> Value {
     }
 }
 
-/// Checks that Arrow holds the same as `decode`, in every column and `_seq`.
+/// Checks that the Arrow arrays hold the same values as `decode` returns, in every column and `_seq`.
 fn check_arrow(layouts: &Arc<Layouts>, stored: &[Vec<u8>]) {
     let columns = &layouts.current().columns;
     let projection: Vec<usize> = (0..=columns.len()).rev().collect();
@@ -256,7 +256,7 @@ fn a_long_row_has_wide_ends() {
     check_arrow(&layouts, &[stored]);
 }
 
-/// Figure D1: 155 bytes a row, with both keys and before compression.
+/// The target for a typical chat row is 155 bytes, including both keys and before compression.
 #[test]
 fn a_chat_row_is_small() {
     let types = [

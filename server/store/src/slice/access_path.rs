@@ -1,6 +1,7 @@
-//! What the primary key or one index can do for a query: which of its ranges have all wanted rows, and in which order.
+//! Access paths. For the primary key or one index, works out which key ranges contain a query's rows and which sort
+//! order they provide.
 //!
-//! The entries of an index end with the primary key, whose columns so count as the last ones of each index.
+//! Index entries end with the primary key, so its columns count as the trailing columns of every index.
 
 use std::sync::Arc;
 
@@ -11,36 +12,37 @@ use kalam_model::{
 use crate::hot::{Direction, KeyRange};
 use crate::key;
 
-/// Lists of values multiply; a column whose list would make more ranges than this is left to the filter.
+/// Value lists on several columns multiply into key ranges. A column whose list would exceed this many ranges is left
+/// to the filter.
 const RANGES_MAX: usize = 4_096;
 
-/// The primary key or an index, narrowed by restrictions.
+/// The primary key or an index, narrowed by a query's restrictions.
 pub(super) struct Path<'a> {
-    /// `None` is the primary key.
+    /// The index, or `None` for the primary key.
     pub index: Option<&'a Arc<IndexDef>>,
     restrictions: &'a [Restriction],
     parts: Vec<Part>,
-    /// The values that each of the first parts may have.
+    /// The possible values of each leading column that is restricted to a list.
     fixed: Vec<&'a [Value]>,
-    /// Parts that narrow the path: those that are fixed, and the next one if it has bounds.
+    /// The number of columns that narrow the path: the fixed ones, plus the next one if it has bounds.
     narrowing: usize,
 }
 
-/// One column of a path.
+/// One column of an access path.
 #[derive(Clone, Copy)]
 struct Part {
     column: usize,
     is_nullable: bool,
-    /// `None` inside the primary key.
+    /// The index column, or `None` for a primary key column.
     indexed: Option<IndexColumn>,
 }
 
-/// How far a path has rows in a wanted order.
+/// The extent to which an access path provides a requested sort order.
 pub(super) struct Sorted {
     pub direction: Direction,
-    /// The first columns of the order, which the path follows.
+    /// The leading columns of the order that the path provides.
     pub columns: Vec<usize>,
-    /// Whether nothing is left to sort.
+    /// True if no further sorting is needed.
     pub is_complete: bool,
 }
 
@@ -88,7 +90,7 @@ impl<'a> Path<'a> {
         self.narrowing > 0
     }
 
-    /// Whether it uses every restriction that the other does, and so has no more rows.
+    /// Returns whether this path uses every restriction that `other` uses, and so yields no more rows.
     pub fn is_as_narrow_as(&self, other: &Self) -> bool {
         other.parts[..other.narrowing]
             .iter()
@@ -101,12 +103,12 @@ impl<'a> Path<'a> {
             .any(|part| part.column == column)
     }
 
-    /// Whether each of its [`beginnings`](Self::beginnings) is a whole primary key.
+    /// Returns whether each of the path's [`prefixes`](Self::prefixes) is a complete primary key.
     pub const fn names_keys(&self) -> bool {
         self.index.is_none() && self.fixed.len() == self.parts.len()
     }
 
-    /// Each combination of the fixed values once, encoded.
+    /// Returns the distinct key prefixes, one for each combination of the fixed values.
     pub fn beginnings(&self) -> Vec<RowKey> {
         let mut all = vec![RowKey::default()];
         for (part, values) in self.parts.iter().zip(&self.fixed) {
@@ -120,7 +122,7 @@ impl<'a> Path<'a> {
         all
     }
 
-    /// The entries with that beginning whose next part is within its bounds.
+    /// Returns the range of entries that start with `prefix` and whose next column is within its bounds.
     pub fn range(&self, beginning: &RowKey) -> KeyRange {
         let mut range = KeyRange::default();
         range.at_least(beginning);
@@ -134,7 +136,7 @@ impl<'a> Path<'a> {
         range
     }
 
-    /// `None` if its order is of no use.
+    /// Returns how much of `order` the path provides, or `None` if it provides nothing.
     pub fn sorted(&self, order: &[OrderColumn]) -> Option<Sorted> {
         if self.fixed.iter().any(|values| values.len() != 1) {
             return None;
@@ -152,7 +154,7 @@ impl<'a> Path<'a> {
             if is_settled(term.column) {
                 continue;
             }
-            // Without another part the whole key is settled, and no two rows are equal.
+            // If no column is left, the whole key is determined and there are no ties.
             let Some(part) = free.iter().find(|part| !is_settled(part.column)) else {
                 break;
             };
@@ -176,7 +178,7 @@ impl<'a> Path<'a> {
     }
 }
 
-/// No entry has a longer value, and each range would hold a copy of it.
+/// Returns whether a value can occur in a key. Longer values cannot, and every range would hold a copy of them.
 fn is_short(value: &Value) -> bool {
     value.heap_bytes() <= key::KEY_BYTES_MAX
 }
@@ -197,7 +199,7 @@ impl Part {
         })
     }
 
-    /// `None` for NULL in the primary key.
+    /// Appends a value to a key prefix. Returns `None` for NULL in a primary key column.
     fn after(self, before: &RowKey, value: &Value) -> Option<RowKey> {
         let mut bytes = before.0.clone();
         match self.indexed {

@@ -1,8 +1,11 @@
 //! The part of a scan that reads segments.
 //!
-//! Seqs and bounds rule out segments, then pages. Of the rest, some rows are picked and narrowed step by step, each of which
-//! decodes only what the one before has left: by `_seq` to those that live and are wanted, by the permit, by the filter, by the
-//! limit.
+//! Sequence number ranges and min/max statistics prune segments first, then pages. The remaining rows are selected in
+//! batches and narrowed in steps, each of which decodes only the rows that the previous step kept:
+//! 1. `_seq` removes dead rows and rows that were not requested.
+//! 2. The policy filter removes hidden rows.
+//! 3. The query's filter is evaluated.
+//! 4. The limit is applied.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,16 +23,16 @@ use crate::cold::file::{self, SegmentFile, seqs_of};
 use crate::error::Error;
 use crate::hot::Direction;
 
-/// Even for a small limit so many rows are picked: most of them may be dead.
+/// The minimum number of rows to select, even for a small limit, because most of them may be dead.
 const PICKED_ROWS_MIN: usize = 1_024;
 
-/// Rows among which named ones are looked for at once: a few milliseconds.
+/// The number of rows searched in one step when looking up specific sequence numbers. It takes a few milliseconds.
 const SEARCHED_ROWS: usize = 16_384;
 
-/// Which rows are wanted.
+/// The rows that a scan requests, as a range or a list of sequence numbers.
 pub(super) enum Seqs {
     Range(SeqRange),
-    /// In rising order, each once.
+    /// Distinct sequence numbers in ascending order.
     Named(Vec<SeqId>),
 }
 
@@ -50,7 +53,7 @@ impl Seqs {
         }
     }
 
-    /// `None` if none are named.
+    /// Returns the listed sequence numbers within `range`, or `None` if the selection is not a list.
     pub fn named_in(&self, range: SeqRange) -> Option<&[SeqId]> {
         let Self::Named(seqs) = self else { return None };
         let rest = &seqs[seqs.partition_point(|seq| *seq < range.first)..];
@@ -67,7 +70,7 @@ impl Seqs {
     }
 }
 
-/// Those of the seqs that are live rows of segments. Ends early once they have more than `bytes_max`.
+/// Fetches the live cold rows with these sequence numbers. Stops early once they total more than `bytes_max` bytes.
 pub(super) async fn rows_at(
     reader: &SliceReader,
     seqs: Vec<SeqId>,
@@ -90,14 +93,14 @@ pub(super) async fn rows_at(
     Ok(found)
 }
 
-/// The live rows of some segments, in order.
+/// An ordered scan over the live rows of several segments.
 pub(super) struct ColdRows {
     request: Request,
     segments: VecDeque<Segment>,
     current: Current,
 }
 
-/// What stays the same during a scan.
+/// The parameters of a scan, which stay constant while it runs.
 struct Request {
     reader: SliceReader,
     wanted: Arc<Wanted>,
@@ -105,17 +108,18 @@ struct Request {
     direction: Direction,
 }
 
-/// What is left of the segment that is being read.
+/// The unread remainder of the current segment.
 enum Current {
-    /// So many rows, of which nothing is wanted but their number: no file is opened.
+    /// The number of remaining rows, when only a count is needed and no file is opened.
     Counted(usize),
     File(Box<OpenFile>),
 }
 
+/// An open segment file with its unread row groups.
 struct OpenFile {
     file: SegmentFile,
     groups: VecDeque<usize>,
-    /// What is left of this row group.
+    /// The current row group. `runs` holds its unread rows.
     group: usize,
     runs: VecDeque<Run>,
 }
@@ -140,7 +144,7 @@ impl ColdRows {
         }
     }
 
-    /// As [`Batches::next`](super::Batches::next).
+    /// Returns the next batch. See [`BatchScan::next`](super::BatchScan::next).
     pub async fn next(
         &mut self,
         batch_rows: usize,
@@ -220,8 +224,8 @@ impl Request {
         })))
     }
 
-    /// The filter, if bounds may rule rows out. Not with a permit: bounds are those of hidden rows too, and whether the filter
-    /// fails on a row beside them would tell their values (I16).
+    /// Returns the filter if statistics may be used for pruning. They may not with a policy filter: the statistics
+    /// cover hidden rows too, so whether the filter fails on a neighbouring row could reveal their values (I16).
     fn filter_for_bounds(&self) -> Option<&Filter> {
         let filter = self.wanted.filter.as_ref();
         filter.filter(|_| self.reader.permitted.is_none())
@@ -245,7 +249,7 @@ impl Request {
         Ok(may_pass(&bounds).map_err(Error::Filter)? == [true])
     }
 
-    /// The runs of a row group in which a wanted row may be.
+    /// Returns the runs of a row group that may contain a requested row.
     fn runs(&self, file: &SegmentFile, group: usize) -> Result<VecDeque<Run>, Error> {
         let is_wanted = |run: &Run| self.seqs.has_some_of(run.seqs);
         let pages = &file.reader.groups()[group];
@@ -268,7 +272,8 @@ impl Request {
         Ok(pages.iter().filter(|run| is_wanted(run)).cloned().collect())
     }
 
-    /// The next runs with so many rows at most, in the order of the file. Only a run that is too long by itself is cut.
+    /// Takes the next runs, up to `rows_max` rows, and returns them in file order. A run is split only if it exceeds
+    /// the limit by itself.
     fn take_rows(&self, runs: &mut VecDeque<Run>, rows_max: usize) -> Vec<Run> {
         let is_forward = self.direction == Direction::Forward;
         let (mut taken, mut left) = (Vec::new(), rows_max);
@@ -344,7 +349,8 @@ impl Request {
         })
     }
 
-    /// Before the filter, which might fail on a row that is not there for its statement.
+    /// Removes dead and unrequested rows from the selection. This must precede the filter, which could fail on a row
+    /// that the statement cannot see.
     async fn keep_live(
         &self,
         file: &SegmentFile,
@@ -375,12 +381,12 @@ impl Request {
     }
 }
 
-/// Of runs in the order of the file, at least one.
+/// Returns the range that covers `runs`, which must be non-empty and in file order.
 fn span_of(runs: &[Run]) -> SeqRange {
     SeqRange::new(runs[0].seqs.first, runs[runs.len() - 1].seqs.last)
 }
 
-/// Asks `keep` of each seq, and tells it whether that is in the list. Both are in rising order.
+/// Calls `keep` with each sequence number and whether it is in `list`. Both inputs must be in ascending order.
 fn mask(seqs: &ArrayRef, list: &[SeqId], keep: impl Fn(SeqId, bool) -> bool) -> BooleanArray {
     let mut list = list.iter().peekable();
     let kept = seqs_of(seqs).map(|seq| {

@@ -1,4 +1,4 @@
-//! Hot rows to one batch: the filter's columns first, the others only for rows that pass.
+//! Decodes hot rows into a batch. The filter's columns are decoded first, and the other columns only for matching rows.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::layout::Layouts;
 use crate::row_codec::ColumnBuilders;
 
-/// Collects rows and makes one batch of them.
+/// A builder that turns stored rows into one batch.
 pub(super) struct Decoder<'a> {
     layouts: &'a Arc<Layouts>,
     wanted: &'a Wanted,
@@ -17,9 +17,9 @@ pub(super) struct Decoder<'a> {
     work: Work<'a>,
 }
 
-/// What is done with a row as it comes.
+/// The processing that each incoming row gets.
 enum Work<'a> {
-    /// No column is wanted: rows are only counted.
+    /// No column is requested, so rows are only counted.
     Count,
     Decode(ColumnBuilders),
     Filter {
@@ -66,7 +66,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// At most `rows_max` rows that pass.
+    /// Returns up to `rows_max` rows that match the filter.
     pub fn finish(self, rows_max: usize) -> Result<Columns, Error> {
         match self.work {
             Work::Count => Ok(Columns::counted(self.rows)),
@@ -97,7 +97,7 @@ fn decoded(mut columns: ColumnBuilders) -> Result<Columns, Error> {
     Ok(Columns { arrays, rows })
 }
 
-/// Copies of rows that may have to be decoded a second time.
+/// Copies of stored rows, kept so that the matching ones can be decoded after filtering.
 #[derive(Default)]
 struct Kept {
     bytes: Vec<u8>,

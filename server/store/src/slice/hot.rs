@@ -1,4 +1,4 @@
-//! The part of a scan that reads RocksDB, as stored bytes.
+//! The part of a scan that reads RocksDB. It yields rows as undecoded bytes.
 
 use kalam_model::{SeqId, SeqRange};
 
@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::hot::{self, Direction};
 use crate::stream;
 
-/// Live rows in the order of their seqs.
+/// A scan over hot rows in sequence number order.
 pub(super) enum HotRows {
     Range(hot::Scan),
     Stream {
@@ -49,7 +49,7 @@ impl HotRows {
         })
     }
 
-    /// `seqs` are in rising order.
+    /// Reads specific rows. `seqs` must be in ascending order.
     pub fn of_seqs(reader: &SliceReader, mut seqs: Vec<SeqId>, direction: Direction) -> Self {
         if direction == Direction::Reverse {
             seqs.reverse();
@@ -65,7 +65,7 @@ impl HotRows {
         match self {
             Self::None => Ok(None),
             Self::Range(scan) => scan.next(),
-            // In reverse order rows above the range come first; the filter, which made the range, drops them.
+            // In reverse order, rows above the range come first. The filter that produced the range drops them.
             Self::Stream {
                 scan,
                 last,

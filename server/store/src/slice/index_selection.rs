@@ -1,10 +1,11 @@
-//! Chooses among the primary key and the indexes of a slice, for queries, writes and live loads alike.
+//! Chooses between the primary key and the indexes of a slice. Queries, writes and the initial snapshots of
+//! subscriptions all use it.
 //!
-//! It keeps no statistics, which would differ for each user. Paths that may be the best are read side by side, and the one that
-//! ends first has the fewest rows. No row and no file is read for that.
+//! There are no statistics, because they would differ for each user. Instead, the candidate access paths are scanned in
+//! lockstep, and the first to finish has the fewest rows. This reads only keys, never rows or segments.
 //!
-//! A permit narrows like a filter: a user's rooms are ranges of the key. Entries of hidden rows count for nothing, so which path
-//! wins says nothing about them (I16).
+//! A policy filter narrows a path as a query's filter does. For example, a user's chat rooms become key ranges. Entries
+//! of hidden rows are ignored, so the choice of path reveals nothing about them (I16).
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,22 +19,25 @@ use crate::error::Error;
 use crate::hot::{Direction, KeyRange, KeyScan};
 use crate::meta::INDEX_COPIES;
 
-/// A row by its seq costs as much as some ten in a scan, and to find out that there are too many takes some milliseconds.
+/// The maximum number of candidate rows. Fetching a row by sequence number costs about as much as scanning ten, and
+/// discovering that there are too many candidates takes a few milliseconds.
 pub const LISTED_ROWS_MAX: usize = 32_768;
 
-/// So few rows are better read and sorted than looked for along a path that has their order but others too.
+/// Up to this many rows, fetching and sorting is cheaper than following a path that has the right order but is less
+/// selective.
 const SORTED_ROWS_MAX: usize = 1_024;
 
-/// Finds where the rows of a filter are.
+/// A selector that finds the candidate rows for a filter through the best key or index.
 #[derive(Clone, Copy)]
 pub struct Finder<'a> {
     pub reader: &'a SliceReader,
-    /// May be older or newer than the reader's snapshot, which decides.
+    /// The indexes to consider. The list may be older or newer than the reader's snapshot, which decides whether an
+    /// index is usable.
     pub indexes: &'a [Arc<IndexDef>],
     pub restrictions: &'a [Restriction],
 }
 
-/// How rows were found. Displays as EXPLAIN says it.
+/// The key or index through which rows were found. It displays in the form that EXPLAIN shows.
 #[derive(Clone, Debug)]
 pub enum Via {
     Keys(usize),
@@ -41,15 +45,15 @@ pub enum Via {
     Index(Arc<IndexDef>),
 }
 
-/// Every row that may pass. Seqs that live no more may be among them.
+/// The sequence numbers of all rows that may match a filter. Some may no longer be live.
 #[derive(Clone, Debug)]
 pub struct Listed {
     pub via: Via,
-    /// In rising order.
+    /// The sequence numbers in ascending order.
     pub seqs: Arc<[SeqId]>,
 }
 
-/// How to read the first rows of an order.
+/// The strategy for reading the first rows in a sort order.
 pub enum Route {
     Scan,
     Listed(Listed),
@@ -59,7 +63,7 @@ pub enum Route {
 type Seqs<'a> = Box<dyn Iterator<Item = Result<SeqId, Error>> + 'a>;
 
 impl<'a> Finder<'a> {
-    /// `None` if no path narrows the rows to `rows_max`.
+    /// Lists the candidate rows. Returns `None` if no access path narrows them to at most `rows_max`.
     pub fn list(self, rows_max: usize) -> Result<Option<Listed>, Error> {
         match self.reader.permit() {
             Some(permit) => self.list_parts(&permit.narrow(self.restrictions), rows_max),
@@ -67,7 +71,8 @@ impl<'a> Finder<'a> {
         }
     }
 
-    /// For a reader that wants the first `rows` rows of an order, and would sort `rows_max` at most.
+    /// Chooses how to read the first `rows` rows in `order`, for a caller that is willing to sort at most `rows_max`
+    /// rows.
     pub fn first(
         self,
         order: &[OrderColumn],
@@ -88,8 +93,8 @@ impl<'a> Finder<'a> {
         }
     }
 
-    /// Whether every key or index that a search may use stays near the rows of the permit, so that hidden rows elsewhere
-    /// do not slow it down. True without a permit.
+    /// Returns whether every key or index that a search may use is confined to the rows that policies allow, so that
+    /// hidden rows elsewhere cannot slow it down. Always true without a policy filter.
     pub fn keeps_to_permit(self) -> Result<bool, Error> {
         let parts = self
             .reader
@@ -136,7 +141,7 @@ impl<'a> Finder<'a> {
         Ok(Some(Listed { via, seqs }))
     }
 
-    /// `may_walk` says which paths may be followed for their order.
+    /// Chooses the strategy. `may_walk` tells which paths may be followed for their order.
     fn first_along(
         self,
         may_walk: impl Fn(&Path<'_>) -> bool,
@@ -186,7 +191,7 @@ impl<'a> Finder<'a> {
         ))))
     }
 
-    /// A path that the restriction of this column narrows.
+    /// Returns an access method that a restriction on this column narrows, if there is one.
     pub fn serving(self, column: usize) -> Result<Option<Via>, Error> {
         Ok(self
             .paths(|path| path.is_narrowed_by(column))?
@@ -214,6 +219,7 @@ impl<'a> Finder<'a> {
         Ok(paths)
     }
 
+    /// Scans the paths in lockstep, and returns the rows of the first to finish within `rows_max`.
     fn race(self, paths: &[Path<'_>], rows_max: usize) -> Result<Option<Listed>, Error> {
         let mut rivals: Vec<&Path<'_>> = Vec::new();
         for path in paths {
@@ -272,7 +278,7 @@ impl<'a> Finder<'a> {
     }
 }
 
-/// Whether the path names whole keys, or a rule of the permit narrows it.
+/// Returns whether the path looks up complete keys or is narrowed by a policy rule.
 fn keeps_to(path: &Path<'_>, part: &Narrowed) -> bool {
     path.names_keys()
         || part
@@ -300,7 +306,7 @@ impl fmt::Display for Via {
 }
 
 impl SliceReader {
-    /// The indexes of the table as the snapshot has them.
+    /// Returns the table's indexes as of the snapshot.
     pub fn indexes(&self) -> Result<Vec<Arc<IndexDef>>, Error> {
         Ok(INDEX_COPIES
             .under(&self.snapshot, &(GroupId::LOCAL, self.slice.table()))?
@@ -309,7 +315,7 @@ impl SliceReader {
             .collect())
     }
 
-    /// Whether the snapshot has all entries of the index.
+    /// Returns whether the index is ready in the snapshot.
     fn can_read(&self, index: &IndexDef) -> Result<bool, Error> {
         let copy =
             INDEX_COPIES.get(&self.snapshot, &(GroupId::LOCAL, index.table, index.number))?;

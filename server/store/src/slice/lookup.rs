@@ -1,5 +1,5 @@
-//! Rows by key or by seq, one after the other. A cold one brings those that will be asked for next, since a page costs the
-//! same for one row as for all of them.
+//! Looks up rows one at a time, by key or by sequence number. Reading a cold row prefetches the upcoming ones, because
+//! decoding a page costs the same for one row as for all of them.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use super::cold::{self, Seqs};
 use crate::db::Reader as _;
 use crate::error::Error;
 
-/// What is read ahead at most.
+/// The maximum number of rows to prefetch. `AHEAD_BYTES` limits their size.
 const AHEAD_ROWS: usize = 1_024;
 const AHEAD_BYTES: usize = 4 << 20;
 
-/// Finds single rows of a slice.
+/// A reader for single rows of a slice, with prefetching.
 pub struct Lookup {
     reader: SliceReader,
-    /// What segments were asked for last, with the row if it lives there.
+    /// The sequence numbers last requested from segments, each with its row if it is live there.
     fetched: BTreeMap<SeqId, Option<Row>>,
-    /// Falls when rows turn out too large for so many.
+    /// The number of rows to prefetch. It is reduced when the rows turn out to be too large.
     ahead_rows: usize,
 }
 
@@ -38,7 +38,7 @@ impl Lookup {
         &self.reader
     }
 
-    /// The live row of a key. `upcoming` are the keys that follow.
+    /// Returns the live row with this key. `upcoming` lists the keys that will be requested next.
     pub async fn by_key(
         &mut self,
         key: &RowKey,
@@ -59,7 +59,8 @@ impl Lookup {
         Ok(Some((seq, row)))
     }
 
-    /// The row of a seq, if it lives. `upcoming` are the seqs that follow.
+    /// Returns the row with this sequence number if it is live. `upcoming` lists the sequence numbers that will be
+    /// requested next.
     pub async fn by_seq(&mut self, seq: SeqId, upcoming: &[SeqId]) -> Result<Option<Row>, Error> {
         match self.at_hand(seq)? {
             None if !self.fetched.contains_key(&seq) => Box::pin(self.fetch(seq, upcoming)).await,
@@ -67,7 +68,8 @@ impl Lookup {
         }
     }
 
-    /// Those of some live versions that lie in segments, in rising order. A write has to tell `apply` about them.
+    /// Returns those of the live `versions` that are in segments, in ascending order. A write must pass their old rows
+    /// or keys to `apply`.
     pub fn cold_of(&self, versions: impl Iterator<Item = SeqId>) -> Result<Vec<SeqId>, Error> {
         let SliceReader {
             snapshot, slice, ..
@@ -97,7 +99,7 @@ impl Lookup {
             let mut asked = [&upcoming[..upcoming.len().min(self.ahead_rows)], &[seq]].concat();
             let found = cold::rows_at(&self.reader, asked.clone(), AHEAD_BYTES).await?;
             if found.values().map(Row::encoded_bytes).sum::<usize>() > AHEAD_BYTES {
-                // The search ended early, so it says nothing of the others.
+                // The search stopped early, so nothing is known about the other sequence numbers.
                 asked.clear();
                 self.ahead_rows = found.len() / 2;
             }

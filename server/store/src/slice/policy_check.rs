@@ -1,5 +1,5 @@
-//! What a reader with a [`Permit`] asks of a row, in each form in which it meets one (I16). Policies for reading name only
-//! columns of the primary key, so a key is enough.
+//! Checks rows against a [`PolicyFilter`] in each form that a reader encounters: as a key, as stored bytes and as Arrow
+//! arrays (I16). Read policies refer only to primary key columns, so a key is enough.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::layout::Layouts;
 use crate::{key, row_codec};
 
-/// A permit with the layouts of its table. Cheap to clone.
+/// A policy filter with the layouts needed to decode its table's rows. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Permitted {
     pub permit: Arc<Permit>,
@@ -33,7 +33,7 @@ impl Permitted {
         Ok(self.permit.admits(&row.0))
     }
 
-    /// `arrays` are the permit's columns of so many rows.
+    /// Returns a mask of the allowed rows. `arrays` holds the filter's columns for `rows` rows.
     pub fn admitted(&self, arrays: &[ArrayRef], rows: usize) -> Result<BooleanArray, Error> {
         let table = self.layouts.current();
         let mut columns = Vec::with_capacity(arrays.len());

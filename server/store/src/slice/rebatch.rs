@@ -1,7 +1,7 @@
-//! Makes batches whose form says nothing about hidden rows (I16).
+//! Rebuilds batches so that their shape reveals nothing about hidden rows (I16).
 //!
-//! Where a piece of a scan ends, and how large its buffers are, follows from all rows of a file. A client sees both: in Arrow's
-//! frames, and in EXPLAIN ANALYZE. So a reader with a permit copies its rows into batches that are full.
+//! The boundaries and buffer sizes of a scan's pieces depend on all rows in a file. A client can observe both, in Arrow
+//! IPC frames and in EXPLAIN ANALYZE. A reader with a policy filter therefore copies its rows into full batches.
 
 use std::collections::VecDeque;
 
@@ -10,14 +10,14 @@ use arrow::compute::interleave;
 
 use super::scan_request::Columns;
 
-/// Pieces whose rows were not given out yet.
+/// A buffer of scan pieces whose rows have not been returned yet.
 #[derive(Default)]
 pub(super) struct Gathered {
     pieces: VecDeque<Columns>,
-    /// Rows of the first piece that were.
+    /// The number of rows of the first piece that were already returned.
     given: usize,
     rows: usize,
-    /// Of all pieces.
+    /// The total size of all buffered pieces.
     bytes: usize,
 }
 
@@ -38,7 +38,7 @@ impl Gathered {
         self.bytes
     }
 
-    /// The first rows; `None` if there are none.
+    /// Takes up to `rows_max` rows from the front. Returns `None` if the buffer is empty.
     pub fn take(&mut self, rows_max: usize) -> Option<Columns> {
         let width = self.pieces.front()?.arrays.len();
         let pieces = self.pieces.iter().enumerate();
@@ -60,7 +60,7 @@ impl Gathered {
     }
 }
 
-/// Of the values, whatever room their buffers have.
+/// Returns the size of the values, regardless of their buffers' capacity.
 fn bytes_of(piece: &Columns) -> usize {
     let bytes = |array: &ArrayRef| array.to_data().get_slice_memory_size().unwrap_or(0);
     piece.arrays.iter().map(bytes).sum()

@@ -1,4 +1,5 @@
-//! What ALTER asks of all slices of a table: is there a row, or one with NULL in a column? It learns nothing else (I8).
+//! The check that ALTER runs across all slices of a table: whether any row exists, or any row with NULL in a column. It
+//! reveals nothing else (I8).
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,23 +21,24 @@ use crate::{row_codec, stream};
 
 const BATCH_ROWS: usize = 8_192;
 
-/// A search in one snapshot. Its methods block.
+/// A search for a matching row in one snapshot. Its methods block.
 #[derive(Clone)]
 pub struct RowSearch {
     pub snapshot: Snapshot,
     pub layouts: Arc<Layouts>,
-    /// The position of the column that is NULL; without it any row counts.
+    /// The position of the column that must be NULL. If `None`, any row matches.
     pub null_column: Option<usize>,
     pub now: Timestamp,
 }
 
 impl RowSearch {
-    /// Looks in segments only. That may read files, so it is done before writers are kept out.
+    /// Searches only the segments. This may read files, so it runs before writers are blocked.
     pub fn finds_early(&self) -> Result<bool, Error> {
         self.finds_cold(None)
     }
 
-    /// Looks everywhere but in the segments in which an early search found nothing: no row joins a segment.
+    /// Searches both tiers. Segments that the `early` search already covered are skipped, because segments never gain
+    /// rows.
     pub fn finds(&self, early: Option<&Self>) -> Result<bool, Error> {
         let early = early.filter(|early| {
             Arc::ptr_eq(&early.layouts, &self.layouts) && early.null_column == self.null_column
@@ -93,7 +95,7 @@ impl RowSearch {
         }
     }
 
-    /// The file is read only if all rows in question might be dead.
+    /// Searches one segment. The file is read only if all candidate rows might be dead.
     fn finds_in(&self, slice: &Slice, segment: &Segment) -> Result<bool, Error> {
         let in_question = self.null_column.map_or(segment.rows, |column| {
             match file::position(&self.layouts, segment, column) {

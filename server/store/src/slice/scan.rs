@@ -1,4 +1,4 @@
-//! Scans: the segments of a range and its hot rows, one after the other, read only as far as they are asked for.
+//! Lazy scans over a range of a slice. A scan reads the range's segments and its hot rows one after the other.
 
 use std::sync::Arc;
 
@@ -15,31 +15,33 @@ use crate::cold;
 use crate::error::Error;
 use crate::hot::Direction;
 
-/// Hot rows that are listed are read one by one, unless they are more than this and lie so close together that a scan is faster.
+/// Candidate hot rows are fetched one by one, unless there are more than this many and they are dense enough for a
+/// range scan to be faster.
 const SINGLE_READS_MAX: usize = 256;
 const SCANNED_PER_LISTED_MAX: u64 = 3;
 
-/// Stored bytes that go into one batch of hot rows, not counting the last row: keeps batches of large rows small.
+/// The maximum stored size of a batch of hot rows, not counting its last row. It keeps batches of large rows small.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Cold rows that [`Rows`] decodes at once: a page.
+/// The number of cold rows that [`RowScan`] decodes at a time, which is one page.
 const ROWS_AT_ONCE: usize = 1_024;
 
-/// Hot rows that a permit hides, after which a scan lets others go first: some milliseconds.
+/// A scan yields to other tasks after skipping this many hot rows that policies hide, which takes a few milliseconds.
 const HIDDEN_AT_ONCE: usize = 32_768;
 
+/// The cold or hot part of a scan.
 enum Part {
     Cold(Box<ColdRows>),
     Hot(HotRows),
 }
 
-/// Rows in batches of columns.
+/// A scan that returns rows in columnar batches.
 pub struct Batches {
     reader: SliceReader,
     wanted: Arc<Wanted>,
-    /// The one that is read is the last.
+    /// The remaining parts. The last one is being read.
     parts: Vec<Part>,
-    /// Only with a permit.
+    /// The buffer for rebatching, used only with a policy filter.
     gathered: Gathered,
 }
 
@@ -93,8 +95,10 @@ impl Batches {
         })
     }
 
-    /// Looks at the next `batch_rows` rows at most, and gives those that pass, possibly none; `None` at the end. `limit` is
-    /// how many the caller still wants in all: a batch that reaches it is the last one to ask for.
+    /// Examines up to `batch_rows` rows and returns those that match, which may be none. Returns `None` at the end.
+    ///
+    /// `limit` is the total number of rows that the caller still needs. The caller must not continue after a batch that
+    /// reaches it.
     pub async fn next(
         &mut self,
         batch_rows: usize,
@@ -135,7 +139,7 @@ impl Batches {
     }
 }
 
-/// Of hot rows in rising order.
+/// Returns whether these hot rows, in ascending order, are dense enough for a range scan.
 fn lie_close(reader: &SliceReader, seqs: &[SeqId]) -> Result<bool, Error> {
     if seqs.len() <= SINGLE_READS_MAX {
         return Ok(false);
@@ -184,7 +188,7 @@ fn hot_batch(
     }
 }
 
-/// Rows one by one.
+/// A scan that returns rows one by one.
 pub struct Rows {
     batches: Batches,
     decoded: std::vec::IntoIter<(SeqId, Row)>,

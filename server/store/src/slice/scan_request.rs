@@ -1,5 +1,5 @@
-//! What a scan asks for, and what it gets. Columns are positions in the table's current definition; the position after the
-//! last one is `_seq`.
+//! The input and output types of a scan. Columns are identified by their position in the table's current definition.
+//! The position after the last column stands for `_seq`.
 
 use std::sync::Arc;
 
@@ -12,36 +12,37 @@ use crate::arrow_values::stored_values;
 use crate::cold::file::seqs_of;
 use crate::error::Error;
 
-/// Which columns of which rows.
+/// The projection and filter of a scan.
 pub struct Wanted {
     pub columns: Vec<usize>,
 
     pub filter: Option<Filter>,
 }
 
-/// Handed back unread, as [`Error::Filter`].
+/// An error from a filter. The store returns it unchanged as [`Error::Filter`].
 pub type FilterError = Box<dyn std::error::Error + Send + Sync>;
 
 type Passes = dyn Fn(Columns) -> Result<BooleanArray, FilterError> + Send + Sync;
 type MayPass = dyn Fn(&Bounds) -> Result<Vec<bool>, FilterError> + Send + Sync;
 
-/// A condition as two closures: the store knows no expressions.
+/// A scan's filter, given as two closures because the store cannot evaluate expressions.
 pub struct Filter {
-    /// What the closures get, in this order.
+    /// The columns that the closures receive, in this order.
     pub columns: Vec<usize>,
-    /// Sees live rows only.
+    /// Evaluates the filter. It sees only live rows.
     pub passes: Box<Passes>,
-    /// For each set of rows, false if none can pass. `None` if bounds say nothing about the condition.
+    /// Returns false for each set of rows whose statistics rule out a match. `None` if statistics cannot help with this
+    /// filter.
     pub may_pass: Option<Box<MayPass>>,
 }
 
-/// What is known of some sets of rows, be they segments or pages, without reading them.
+/// Column statistics for several sets of rows, such as segments or pages, available without reading the rows.
 pub struct Bounds {
     pub sets: usize,
     pub columns: Vec<Option<ColumnBounds>>,
 }
 
-/// Rows, column by column. Without rows there may be no arrays.
+/// A batch of rows in columnar form. An empty batch may have no arrays.
 #[derive(Default)]
 pub struct Columns {
     pub arrays: Vec<ArrayRef>,
@@ -49,7 +50,7 @@ pub struct Columns {
 }
 
 impl Wanted {
-    /// All rows, with all columns and `_seq`.
+    /// Requests all rows, with all columns and `_seq`.
     #[must_use]
     pub fn everything(table: &TableDef) -> Arc<Self> {
         Self::of_columns((0..=table.columns.len()).collect())
@@ -70,7 +71,7 @@ impl Wanted {
 }
 
 impl Filter {
-    /// False where the condition is NULL.
+    /// Evaluates the filter. A NULL result counts as false.
     pub(super) fn passing(&self, columns: Columns) -> Result<BooleanArray, Error> {
         let passed = (self.passes)(columns).map_err(Error::Filter)?;
         Ok(if passed.null_count() > 0 {
@@ -89,7 +90,7 @@ impl Columns {
         }
     }
 
-    /// The last of the `wanted` columns is `_seq`. Those that were not wanted are NULL.
+    /// Converts the batch to rows. The last requested column must be `_seq`. Columns that were not requested are NULL.
     pub(super) fn into_rows(
         self,
         table: &TableDef,

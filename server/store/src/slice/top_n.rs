@@ -1,7 +1,7 @@
-//! Walks along a key or an index until a reader has the first rows of its order.
+//! Follows a key or an index until a reader has the first N rows in its sort order.
 //!
-//! A path may follow only the first columns of that order. Then the walk goes on through the rows that equal the last wanted one
-//! in those columns, and the reader sorts what it got.
+//! An access path may provide only the leading columns of the order. The scan then continues through all rows that tie
+//! with the Nth row on those columns, and the reader sorts the result.
 
 use std::cmp::Ordering;
 
@@ -12,22 +12,24 @@ use super::index_selection::Via;
 use crate::error::Error;
 use crate::hot::KeyScan;
 
-/// Rows that are asked for at once: a page of a segment.
+/// The maximum number of rows to request at a time, which is one page of a segment.
 const AT_ONCE_MAX: usize = 1_024;
 
-/// The reader asks for [`next_seqs`](Self::next_seqs), and for each of their rows whether the walk [`reaches`](Self::reaches) it.
+/// The state of an ordered scan with a limit. The reader fetches the rows for [`next_seqs`](Self::next_seqs), and stops
+/// at the first for which [`reaches`](Self::reaches) returns false.
 pub struct FirstRows {
     pub via: Via,
     scan: KeyScan,
     sorted: Sorted,
     state: State,
-    /// Rows that did not bring the end nearer. As many more are expected.
+    /// The number of fetched rows that did not count towards the limit. The next fetch expects as many again.
     passed_over: usize,
 }
 
+/// The progress towards the limit.
 enum State {
     Missing(usize),
-    /// Rows with these values may still come before the last wanted one.
+    /// The limit is reached, but rows with these values may still sort before the Nth row.
     Ties(Vec<Value>),
     Done,
 }
@@ -48,7 +50,7 @@ impl FirstRows {
         }
     }
 
-    /// Empty at the end. Seqs that live no more may be among them.
+    /// Returns the next sequence numbers to fetch, or none at the end. Some may no longer be live.
     pub fn next_seqs(&mut self) -> Result<Vec<SeqId>, Error> {
         let missing = match self.state {
             State::Missing(rows) => rows,
@@ -62,7 +64,8 @@ impl FirstRows {
         (&mut self.scan).take(count).collect()
     }
 
-    /// False from the first row on that comes after all wanted ones.
+    /// Returns whether the row can still be in the result. It is false from the first row that sorts after all needed
+    /// rows.
     pub fn reaches(&mut self, row: &Row) -> bool {
         let is_same = |(column, last): (&usize, &Value)| {
             row.0[*column].compare(last) == Some(Ordering::Equal)
@@ -75,7 +78,7 @@ impl FirstRows {
         !matches!(self.state, State::Done)
     }
 
-    /// Counts a row that has passed the reader's filter.
+    /// Counts a row that matched the reader's filter.
     pub fn count(&mut self, row: &Row) {
         let State::Missing(missing) = self.state else {
             return;

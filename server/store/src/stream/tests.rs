@@ -39,7 +39,8 @@ fn check_scans(store: &Store, slice: &Slice, floor: SeqId, mut expected: Vec<Seq
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
-    /// Each event: milliseconds since the one before, whose it is, and the table's TTL then.
+    /// Each event is the milliseconds since the previous event, the index of its user, and the table's TTL at that
+    /// time.
     #[test]
     fn rows_come_in_seq_order_whatever_the_ttl_was(
         events in vec((0_u64..4_000, 0_usize..4, proptest::sample::select(TTLS.to_vec())), 1..60),
@@ -103,7 +104,7 @@ fn expired_buckets_are_gone_and_others_stay() {
         scanned(&store.snapshot(), &other, SeqId::ZERO, Direction::Forward).len(),
         100
     );
-    // Nothing is left to delete: no range delete is written.
+    // Nothing is left to delete, so no range delete is written.
     let mut again = store.batch();
     expire(&mut again, TABLE, seq_at(50_000)).unwrap();
     assert!(again.is_empty());

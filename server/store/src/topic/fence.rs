@@ -17,16 +17,18 @@ const FENCES: Space<(TableId, GroupName), Fence> = Space::new(39, "fence of a dr
 /// Only the newest fences are kept, so that groups with random names do not accumulate.
 const FENCES_MAX: usize = 4_096;
 
+/// The end of the offsets that dropped groups with this topic name and group name may have received.
 #[derive(Serialize, Deserialize)]
 struct Fence {
     topic: TableId,
     group: GroupName,
     end: u64,
-    /// Orders the fences by age.
+    /// The sequence number at which the fence was raised, which orders fences by age.
     seq: SeqId,
 }
 
-/// Dropped groups with these names received only offsets below the result. It is 0 if there was no such group.
+/// Returns the offset below which dropped groups with these names may have received messages, or 0 if there was no such
+/// group.
 pub fn end(reader: &impl Reader, topic: &TableId, group: &GroupName) -> Result<u64, Error> {
     let fence = FENCES.get(reader, &(topic.clone(), group.clone()))?;
     Ok(fence.map_or(0, |fence| fence.end))

@@ -1,5 +1,6 @@
-//! What each group has acknowledged in a partition: a position below which everything is, and one bit for each offset above it
-//! that is. So a message that is stuck costs no repeats of those behind it.
+//! The progress of each consumer group in a partition. It consists of a position below which everything is
+//! acknowledged, and a bitmap of the acknowledged offsets above it. A stuck message therefore does not cause later
+//! messages to be redelivered.
 
 use std::collections::BTreeMap;
 
@@ -19,31 +20,31 @@ const WORDS: Space<(Partition, GroupName, u64), u64> = Space::new(36, "acknowled
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
-/// How far a group is in a partition.
+/// The position and counters of a consumer group in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub partition: Partition,
     pub group: GroupName,
-    /// The lowest offset of a message that is not acknowledged, or the end of the partition.
+    /// The offset of the oldest unacknowledged message, or the end of the partition.
     pub next: u64,
-    /// Offsets above `next` that are acknowledged.
+    /// The number of acknowledged offsets above `next`.
     pub ahead: u64,
-    /// Messages that were removed before they were acknowledged.
+    /// The number of messages that were removed before they were acknowledged.
     pub missed: u64,
-    /// Messages that were passed over because the consumer may not read them.
+    /// The number of messages that were skipped because the consumer may not read them.
     #[serde(default)]
     pub skipped: u64,
-    /// Tells the group from an earlier one of its name.
+    /// The time at which the group joined, which distinguishes it from an earlier group with the same name.
     pub joined_at: Timestamp,
     /// The time of the last ACK.
     #[serde(default)]
     pub acknowledged_at: Option<Timestamp>,
-    /// The group has never consumed here, so nothing was delivered to it.
+    /// True if the group has never consumed from this partition, so nothing was delivered to it.
     #[serde(default)]
     pub has_only_acks: bool,
 }
 
-/// `None` if the group has not begun there.
+/// Returns a group's position, or `None` if it has not joined the partition.
 pub fn position(
     reader: &impl Reader,
     partition: Partition,
@@ -52,13 +53,13 @@ pub fn position(
     POSITIONS.get(reader, &(partition, group.clone()))
 }
 
-/// Of all groups that have begun there, in order of name.
+/// Returns the positions of all groups in a partition, ordered by name.
 pub fn positions(reader: &impl Reader, partition: Partition) -> Result<Vec<Position>, Error> {
     POSITIONS.under(reader, &partition)
 }
 
 impl Position {
-    /// Makes a group begin at an offset of the partition, or at the oldest message after it.
+    /// Starts a group at `offset`, or at the oldest message after it.
     pub fn begin(
         batch: &mut Batch,
         (partition, group): (Partition, GroupName),
@@ -96,7 +97,7 @@ impl Position {
             || (self.ahead > 0 && self.bits(reader, offset / WORD_BITS)? & bit(offset) != 0))
     }
 
-    /// Takes offsets that have been given out.
+    /// Acknowledges offsets, which must be below the end of the partition.
     pub fn acknowledge(&mut self, batch: &mut Batch, offsets: &[u64]) -> Result<(), Error> {
         let mut words = BTreeMap::<u64, u64>::new();
         for &offset in offsets.iter().filter(|offset| **offset >= self.next) {
@@ -118,20 +119,20 @@ impl Position {
         self.acknowledge(batch, offsets)
     }
 
-    /// Acknowledges everything below `end`, which is not beyond the end of the partition.
+    /// Acknowledges everything below `end`, which must not be past the end of the partition.
     pub fn acknowledge_below(&mut self, batch: &mut Batch, end: u64) -> Result<(), Error> {
         self.move_to(batch, end)?;
         self.settle(batch)
     }
 
-    /// Forgets the group in its partition.
+    /// Deletes the group's progress in this partition.
     pub fn forget(self, batch: &mut Batch) -> Result<(), Error> {
         let key = (self.partition, self.group);
         POSITIONS.delete(batch, &key);
         clear_under(batch, WORDS.key(&key))
     }
 
-    /// Moves over what is acknowledged or gone, and stores the position.
+    /// Advances past acknowledged and removed messages, and stores the position.
     fn settle(&mut self, batch: &mut Batch) -> Result<(), Error> {
         let end = extent(batch, self.partition)?.end;
         loop {
@@ -151,7 +152,7 @@ impl Position {
         Ok(())
     }
 
-    /// Never backwards. Says how many of the offsets on the way were not acknowledged.
+    /// Moves the position forward, never backward. Returns the number of unacknowledged offsets that it passed.
     fn move_to(&mut self, batch: &mut Batch, next: u64) -> Result<u64, Error> {
         let passed = next.saturating_sub(self.next);
         let ahead_before = self.ahead;
@@ -188,7 +189,8 @@ impl Position {
     }
 }
 
-/// Before the messages below `first` are removed: groups that have not acknowledged them have missed them.
+/// Advances all groups to `first`, and counts the unacknowledged messages on the way as missed. Call it before removing
+/// the messages below `first`.
 pub(super) fn pass(batch: &mut Batch, partition: Partition, first: u64) -> Result<(), Error> {
     for mut position in positions(batch, partition)? {
         if position.next < first {
@@ -199,7 +201,7 @@ pub(super) fn pass(batch: &mut Batch, partition: Partition, first: u64) -> Resul
     Ok(())
 }
 
-/// Before these messages are removed on purpose: no group waits for them.
+/// Acknowledges these offsets for all groups, so that none waits for them. Call it before purging the messages.
 pub(super) fn excuse(
     batch: &mut Batch,
     partition: Partition,

@@ -18,7 +18,7 @@ fn damage(dir: &Path) -> io::Result<Option<Damage>> {
     inspect(dir).map(|findings| findings.damage)
 }
 
-/// The machine died before the note of the last fsync reached the disk, or before that fsync ended.
+/// Simulates a crash before the last fsync completed, or before its entry in `SYNCED` reached the disk.
 fn lose_synced_mark(folder: &TempDir) {
     fs::remove_file(folder.path().join(crate::sync_marker::FILE_NAME)).unwrap();
 }
@@ -33,7 +33,7 @@ fn log(folder: &TempDir) -> PathBuf {
     logs.pop().unwrap()
 }
 
-/// One synced commit for each number. Where each of them lies in the log.
+/// Writes one synced commit for each number, and returns their byte ranges in the log.
 fn write(folder: &TempDir, numbers: Range<u32>) -> Vec<Range<u64>> {
     let store = open(folder).unwrap();
     numbers
@@ -41,7 +41,7 @@ fn write(folder: &TempDir, numbers: Range<u32>) -> Vec<Range<u64>> {
         .collect()
 }
 
-/// Where the commit lies in the log.
+/// Writes one commit, and returns its byte range in the log.
 fn commit(
     folder: &TempDir,
     store: &Store,
@@ -57,14 +57,14 @@ fn commit(
     begin..length()
 }
 
-/// What the run may lose with the machine.
+/// Records which commits a machine crash may lose.
 fn put_at_risk(store: &Store, at_risk: AtRisk) {
     let mut batch = store.batch();
     meta::AT_RISK.put(&mut batch, &Whole, &at_risk);
     batch.commit(Sync::Yes).unwrap();
 }
 
-/// Never reached the disk.
+/// Zeroes a range of the log, as if it had never reached the disk.
 fn lose(folder: &TempDir, place: &Range<u64>) {
     change(&log(folder), |bytes| {
         bytes[place.start as usize..place.end as usize].fill(0);
@@ -99,7 +99,7 @@ fn i12_a_commit_that_is_damaged_before_others_is_found() {
         change(&path, |bytes| bytes[middle as usize] ^= 1);
         let found = damage(folder.path()).unwrap();
         if number + 1 == places.len() {
-            // Nobody can tell it from one that was being written when the machine died.
+            // This is indistinguishable from a commit that was being written during a crash.
             assert_eq!(found, None);
         } else {
             let found = found.unwrap_or_else(|| panic!("commit {number} is not missed"));
@@ -119,7 +119,7 @@ fn i12_a_log_may_end_anywhere() {
     for length in (0..whole.len()).step_by(997) {
         change(&path, |bytes| bytes.truncate(length));
         assert_eq!(damage(folder.path()).unwrap(), None, "at {length}");
-        // Space that the file system gave and nobody wrote to.
+        // Space that the file system allocated but that was never written.
         change(&path, |bytes| bytes.resize(length + 100_000, 0));
         assert_eq!(damage(folder.path()).unwrap(), None, "at {length}");
         fs::write(&path, &whole).unwrap();
@@ -204,7 +204,7 @@ fn what_was_not_synced_may_reach_the_disk_with_holes() {
     assert_eq!(numbers(&open(&folder).unwrap()), [0, 1, 2, 3, 4]);
 }
 
-/// Whether a start takes a log with a hole among commits that were not synced, which ends with these.
+/// Returns whether the store opens when its log has a hole among unsynced commits and ends with the commits in `last`.
 fn opens_with_a_hole(at_risk: AtRisk, last: &[(Family, Sync)]) -> bool {
     let folder = TempDir::new().unwrap();
     let store = open(&folder).unwrap();
@@ -233,14 +233,14 @@ fn i12_what_was_at_risk_may_be_missing_unless_an_fsync_ended_after_it() {
         // With a request id, rows of a STREAM table are synced too.
         for family in [Family::Rows, Family::Stream] {
             let synced = (family, Sync::Yes);
-            // The machine may have died meanwhile.
+            // The machine may have crashed during this fsync.
             assert!(opens_with_a_hole(at_risk, &[synced]));
             assert!(!opens_with_a_hole(at_risk, &[synced, event]));
         }
     }
 }
 
-/// A second server may look while the first removes what it needs no more.
+/// A second server may inspect the logs while the first is removing those that it no longer needs.
 #[cfg(unix)]
 #[test]
 fn a_log_that_vanishes_is_left_out() {

@@ -1,4 +1,5 @@
-//! Tells an outage of a bucket from an error of one request, and pauses the bucket after an outage (a circuit breaker).
+//! A circuit breaker for buckets. It distinguishes an outage from the failure of a single request, and rejects requests
+//! for a while after an outage.
 
 use std::error::Error;
 use std::io;
@@ -7,17 +8,17 @@ use std::time::{Duration, Instant};
 use object_store::client::HttpError;
 use parking_lot::Mutex;
 
-/// The first pause is a quarter of the time limit; it doubles so many times.
+/// The breaker first opens for a quarter of the request timeout. That period doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// object_store keeps the type that has the HTTP status private, so only its text tells the status.
+/// object_store does not expose the HTTP status, so it has to be read from the error text.
 const STATUS_PREFIX: &str = "Server returned non-2xx status code: ";
 
 /// S3 may report `InternalError` or `SlowDown` in the body of a response with status 200.
 const ERROR_BODY_PREFIX: &str = "Server returned error response: ";
 
-/// Whether the error is a transport error, a 5xx or a 429. Any other error may concern a single object, such as the 403
-/// for an archived one.
+/// Returns whether the error is a transport error, a 5xx or a 429. Any other error may concern a single object, such as
+/// the 403 for an archived one.
 pub(super) fn is_outage(error: &object_store::Error) -> bool {
     causes(error).any(|cause| {
         let text = cause.to_string();
@@ -28,9 +29,10 @@ pub(super) fn is_outage(error: &object_store::Error) -> bool {
     })
 }
 
-/// The innermost cause says what happened: refused, unknown host, untrusted certificate.
+/// Formats an error with its root cause, which says what happened: connection refused, unknown host or untrusted
+/// certificate.
 pub(super) fn with_causes(error: &object_store::Error) -> String {
-    // An answer of the bucket is part of the text.
+    // The text can include the bucket's response body.
     const CHARS_MAX: usize = 600;
     let mut text = error.to_string();
     if let Some(cause) = causes(error)
@@ -47,9 +49,11 @@ fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'st
     std::iter::successors(error.source(), |&cause| cause.source())
 }
 
+/// A circuit breaker. It holds the last outage until a request succeeds.
 #[derive(Default)]
 pub(super) struct Pause(Mutex<Option<Failed>>);
 
+/// The state of a circuit breaker after an outage.
 struct Failed {
     until: Instant,
     doublings: u32,
@@ -66,7 +70,7 @@ impl Pause {
         }
     }
 
-    /// Requests that fail together count once.
+    /// Opens the breaker. Failures while it is already open are ignored, so concurrent failures count once.
     pub fn begin(&self, first: Duration, cause: &str) {
         let (mut state, now) = (self.0.lock(), Instant::now());
         let doublings = match &*state {

@@ -13,7 +13,7 @@ use super::{Bucket, unless_missing};
 use crate::lease;
 use crate::storage::{Versioned, Warning};
 
-/// How an ETag is written in `If-Match`.
+/// The form in which an ETag is sent in `If-Match`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EtagForm {
     AsReturned,
@@ -34,7 +34,7 @@ impl Bucket {
         if self.put_with(path, bytes, update(version, tried)).await? {
             return Ok(true);
         }
-        // Either the file has changed or the bucket wants the other form. Only a probe tells which.
+        // Either the file has changed, or the bucket expects the other form of ETag. Only a probe can tell which.
         self.probe().await?;
         let form = *self.etag_form.lock();
         Ok(form != tried && self.put_with(path, bytes, update(version, form)).await?)
@@ -50,7 +50,7 @@ impl Bucket {
         warnings.and_then(|warnings| removed.map(|()| warnings))
     }
 
-    /// Each PUT has other content, since an ETag may be a hash of the content.
+    /// Runs the probe on `path`. Each PUT has different content, because an ETag may be a hash of the content.
     async fn probe_with(&self, path: &str) -> io::Result<Vec<Warning>> {
         let [first, second, third] = ["first", "second", "third"].map(Bytes::from);
         self.put(path, &first).await?;
@@ -76,7 +76,7 @@ impl Bucket {
         ))
     }
 
-    /// False if the condition does not hold.
+    /// Sends a conditional PUT. Returns false if the condition fails.
     async fn put_with(&self, path: &str, bytes: &Bytes, mode: PutMode) -> io::Result<bool> {
         let ((store, path), payload) = (self.locate(path)?, bytes.clone().into());
         let request = async move {
@@ -90,8 +90,9 @@ impl Bucket {
         self.call(&self.writes, 0, request).await
     }
 
-    /// Whether the bucket keeps a version that was overwritten. S3 and Azure return a version id only if versioning is on;
-    /// S3 returns `null` while it is suspended. GCS always returns a generation, so it is asked for the old one.
+    /// Returns whether the bucket keeps overwritten versions. S3 and Azure return a version id only if versioning is
+    /// on, and S3 returns `null` while it is suspended. GCS always returns a generation, so the old generation is
+    /// requested to find out.
     async fn keeps(&self, path: &str, overwritten: UpdateVersion) -> io::Result<bool> {
         let id = overwritten.version.filter(|id| id != "null");
         if id.is_none() || self.kind != StorageKind::Gcs {

@@ -1,4 +1,4 @@
-//! Values of any length, gathered into one buffer.
+//! A builder for arrays of variable-length values.
 
 use std::sync::Arc;
 
@@ -8,20 +8,20 @@ use arrow::buffer::{Buffer, NullBuffer, OffsetBuffer};
 use crate::error::Error;
 use crate::row_codec::NOT_UTF8;
 
-/// Room that the first value makes at least.
+/// The minimum number of bytes to reserve.
 const FIRST_BYTES: usize = 4 << 10;
 
-/// How many times what is there is made room for at once: the first values may be unlike the others.
+/// The maximum factor by which the buffer grows in one step, because the first values may not be typical.
 const GROWTH_MAX: usize = 16;
 
-/// Builds text and binary arrays as Arrow's own builder does, but looks ahead: it makes room for values still to come as
-/// if they were as long as those that are there. Doubling would copy a batch several times.
+/// A builder for string and binary arrays. Unlike Arrow's builder, it reserves space for the expected remaining values,
+/// based on the average length so far. Doubling the buffer would copy a batch several times.
 pub(super) struct Texts {
     bytes: Vec<u8>,
-    /// Where each value ends, after a zero.
+    /// The end offset of each value, after an initial zero.
     ends: Vec<i32>,
     nulls: NullBufferBuilder,
-    /// Values that are expected.
+    /// The expected number of values.
     rows: usize,
 }
 
@@ -35,9 +35,11 @@ impl Texts {
         }
     }
 
+    /// Appends a value.
+    ///
     /// # Panics
     ///
-    /// If all values together have 2 GiB.
+    /// If the values total 2 GiB or more.
     pub fn append(&mut self, value: &[u8]) {
         if self.bytes.capacity() - self.bytes.len() < value.len() {
             self.make_room(value.len());
@@ -64,7 +66,7 @@ impl Texts {
         self.bytes.reserve(value_bytes + rest.max(FIRST_BYTES));
     }
 
-    /// The values so far as text; starts again.
+    /// Returns the values as a string array and resets the builder.
     pub fn finish_text(&mut self) -> Result<ArrayRef, Error> {
         let (offsets, values, nulls) = self.finish_parts();
         match StringArray::try_new(offsets, values, nulls) {
@@ -73,7 +75,7 @@ impl Texts {
         }
     }
 
-    /// The values so far; starts again.
+    /// Returns the values as a binary array and resets the builder.
     pub fn finish(&mut self) -> ArrayRef {
         let (offsets, values, nulls) = self.finish_parts();
         Arc::new(BinaryArray::new(offsets, values, nulls))
@@ -96,7 +98,7 @@ mod tests {
     fn values_of_any_length_stay_apart() {
         let values = (0..3_000).map(|n| (n % 5 != 0).then(|| "äx".repeat(n * 7_919 % 97)));
         let values = values.collect::<Vec<_>>();
-        // More than expected, fewer, and none expected.
+        // Test with more values than expected, with fewer, and with none expected.
         for rows in [10, 8_192, 0] {
             let mut texts = Texts::new(rows);
             for _ in 0..2 {
