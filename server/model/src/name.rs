@@ -17,11 +17,13 @@ pub const DEFAULT_NAMESPACE: &str = "default";
 /// The reason why a string is not a valid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
-    #[error("invalid name `{0}`: letters, digits and underscores, not beginning with a digit")]
+    #[error(
+        "invalid name `{0}`: must contain only letters, digits and underscores, and must not start with a digit"
+    )]
     Malformed(String),
     #[error("name `{0}` is longer than 63 bytes")]
     TooLong(String),
-    #[error("name `{0}` is reserved: names of users do not begin with an underscore")]
+    #[error("name `{0}` is reserved: user-defined names must not start with an underscore")]
     Underscore(String),
     #[error("namespace `{0}` is reserved")]
     ReservedNamespace(String),

@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 pub enum RecordError {
     #[error("unknown version")]
     Version,
-    #[error("not the expected record")]
+    #[error("unexpected record contents")]
     Content(#[source] rmp_serde::decode::Error),
 }
 

@@ -86,7 +86,7 @@ spelled!(WriteLevel { Service = "SERVICE", Public = "PUBLIC" });
 
 /// The error for an option value that is not one of the allowed words.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("unknown value `{given}`: one of {allowed}")]
+#[error("unknown value `{given}`: expected one of {allowed}")]
 pub struct UnknownOption {
     pub given: String,
     pub allowed: &'static str,
@@ -105,7 +105,7 @@ pub struct FlushPolicy {
 /// The error for a string that is not a valid flush policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid flush policy `{0}`: rows:N, interval:SECONDS or rows:N,interval:SECONDS, each at least 1"
+    "invalid flush policy `{0}`: expected rows:N, interval:SECONDS or rows:N,interval:SECONDS, with values of at least 1"
 )]
 pub struct FlushPolicyError(pub String);
 

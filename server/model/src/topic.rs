@@ -164,7 +164,7 @@ pub struct GroupName(String);
 /// The error for an invalid consumer group name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the name of a group has 1 to {} bytes and no control characters",
+    "a consumer group name must have 1 to {} bytes and no control characters",
     TopicDef::GROUP_NAME_BYTES_MAX
 )]
 pub struct GroupNameError;
@@ -311,24 +311,24 @@ pub enum TopicCommand {
 /// The reason why a command violates a rule or limit of topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum TopicRejection {
-    #[error("offset {offset} has not been given out: the next one is {end}")]
+    #[error("offset {offset} does not exist yet: the next offset is {end}")]
     NoSuchOffset { offset: u64, end: u64 },
-    #[error("the topic has no partition {partition}: it has {partitions}, counted from 0")]
+    #[error("the topic has no partition {partition}: it has {partitions}, numbered from 0")]
     NoSuchPartition { partition: u16, partitions: u16 },
-    #[error("a topic has at most {} groups", TopicDef::GROUPS_MAX)]
+    #[error("a topic can have at most {} consumer groups", TopicDef::GROUPS_MAX)]
     TooManyGroups,
     #[error("the consumer group was dropped")]
     GroupDropped,
     #[error(
-        "a topic has at most {} sources, and a table is at most {} sources",
+        "a topic can have at most {} sources, and a table can be used in at most {} sources",
         TopicDef::SOURCES_MAX,
         TopicDef::SOURCES_OF_TABLE_MAX
     )]
     TooManySources,
-    #[error("the WHERE of a source of topic '{topic}' does not fit the table: {reason}")]
+    #[error("the WHERE clause of a source of topic '{topic}' is not valid for the table: {reason}")]
     UnfitCondition { topic: String, reason: String },
     #[error(
-        "the statement gives too much to topics: at most {} bytes in one message and {} in all",
+        "the statement produces too much topic data: the limit is {} bytes per message and {} in total",
         TopicDef::MESSAGE_BYTES_MAX,
         TopicDef::COMMAND_BYTES_MAX
     )]

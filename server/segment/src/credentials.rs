@@ -49,14 +49,16 @@ impl Credentials {
     pub fn parse(kind: StorageKind, json: &[u8]) -> Result<Self, Error> {
         let (parsed, form) = match kind {
             StorageKind::Filesystem => {
-                return Err(Error::definition("a folder has no CREDENTIALS"));
+                return Err(Error::definition(
+                    "a filesystem storage does not take CREDENTIALS",
+                ));
             }
             StorageKind::S3 => (
                 serde_json::from_slice(json)
                     .ok()
                     .filter(AccessKeys::fit_into_headers)
                     .map(Self::S3),
-                r#"{"access_key_id": "…", "secret_access_key": "…"}, perhaps with "session_token""#,
+                r#"{"access_key_id": "…", "secret_access_key": "…"}, optionally with "session_token""#,
             ),
             StorageKind::Azure => (
                 serde_json::from_slice(json).ok().map(Self::Azure),
@@ -67,7 +69,7 @@ impl Credentials {
                 "the JSON key of a service account",
             ),
         };
-        parsed.ok_or_else(|| Error::definition(format!("CREDENTIALS for {kind} are {form}")))
+        parsed.ok_or_else(|| Error::definition(format!("CREDENTIALS for {kind} must be {form}")))
     }
 }
 

@@ -5,25 +5,26 @@ use kalam_model::ErrorCode;
 /// A failed operation on a segment file or a storage.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Any user may see the message. The cause can name hosts and accounts: see [`Error::for_administrators`].
-    #[error("storage `{storage}` is not available for {path}")]
+    /// The message is safe to show to any user. The cause can contain host and account names, so only
+    /// [`Error::for_administrators`] includes it.
+    #[error("storage `{storage}` is unavailable for {path}")]
     Unavailable {
         storage: String,
         path: String,
         cause: String,
     },
-    #[error("storage `{storage}` has no room for {path}")]
+    #[error("storage `{storage}` has no space left for {path}")]
     Full { storage: String, path: String },
     #[error("file {path} of storage `{storage}` is missing")]
     Missing { storage: String, path: String },
-    #[error("file {path} of storage `{storage}` is damaged: {detail}")]
+    #[error("file {path} of storage `{storage}` is corrupt: {detail}")]
     Damaged {
         storage: String,
         path: String,
         detail: String,
     },
     #[error(
-        "this server only reads storage `{storage}`: {reason}; if no other server uses it, run \
+        "storage `{storage}` is read-only on this server: {reason}; if no other server uses it, run \
          ALTER STORAGE {storage} TAKE LEASE"
     )]
     NoLease {
@@ -31,7 +32,7 @@ pub enum Error {
         reason: &'static str,
     },
     #[error(
-        "the credentials of storage `{storage}` are sealed with another key; bring back the file storage-key, or run \
+        "the credentials of storage `{storage}` were encrypted with a different key; restore the file storage-key, or run \
          ALTER STORAGE {storage} SET CREDENTIALS"
     )]
     WrongKey { storage: String },
@@ -39,9 +40,9 @@ pub enum Error {
     NoStorage { storage: String },
     #[error("invalid storage: {reason}")]
     Definition { reason: String },
-    #[error("rows cannot be written as Parquet")]
+    #[error("cannot encode rows as Parquet")]
     Encode(#[from] parquet::errors::ParquetError),
-    #[error("no random numbers from the system")]
+    #[error("the system's random number generator failed")]
     Random,
 }
 

@@ -89,17 +89,17 @@ impl Renewal {
                 None if known.is_some_and(|known| known.seen.is_some()) => {
                     return Err(refused(
                         storage,
-                        "its lease is gone, as on a disk that is not mounted",
+                        "its lease file is missing, possibly because the disk is not mounted",
                     ));
                 }
-                Some(Err(_)) => return Err(refused(storage, "its lease cannot be read")),
+                Some(Err(_)) => return Err(refused(storage, "its lease file cannot be read")),
                 Some(Ok(lease)) if !knows(lease.number) => {
                     return Err(refused(storage, "another server has used it"));
                 }
                 Some(Ok(lease)) if lease.holder != holder && now < lease.expires_at => {
                     return Err(refused(
                         storage,
-                        "the lease of another server, or of this one before a crash, lasts up to 3 minutes more",
+                        "its lease is held by another server, or by this server before a crash, and expires within 3 minutes",
                     ));
                 }
                 _ => {}
@@ -129,7 +129,7 @@ impl Renewal {
         {
             return Ok(());
         }
-        Err(refused(storage, "its lease changed while it was renewed"))
+        Err(refused(storage, "its lease changed during renewal"))
     }
 }
 

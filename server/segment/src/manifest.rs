@@ -103,7 +103,7 @@ impl Manifest {
                 !versions.is_empty() && files.eq(segments.iter().map(|segment| Some(segment.name)))
             })
             .ok_or_else(|| {
-                serde_json::Error::custom("`records` is damaged or does not match `files`")
+                serde_json::Error::custom("`records` is corrupt or does not match `files`")
             })?;
         let dead = document.files.into_iter().map(|listed| listed.dead_seqs);
         Ok(Self {

@@ -150,7 +150,7 @@ fn check_template(clause: &str, template: &str, parts: &[&str]) -> Result<(), Er
         return Ok(());
     }
     Err(Error::definition(format!(
-        "{clause} is a relative path of up to {TEMPLATE_BYTES_MAX} bytes with each of {} once, and otherwise a-z 0-9 . _ - @ + =",
+        "{clause} must be a relative path of up to {TEMPLATE_BYTES_MAX} bytes that contains each of {} once, and otherwise only a-z 0-9 . _ - @ + =",
         parts.join(", ")
     )))
 }

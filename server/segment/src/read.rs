@@ -256,7 +256,7 @@ async fn fetch(storage: &Storage, segment: &Segment, range: Range<u64>) -> Resul
         Some(bytes) if bytes.len() as u64 == range.end - range.start => Ok(bytes),
         Some(_) => Err(damaged(
             segment,
-            format!("it has fewer than {} bytes", segment.bytes),
+            format!("it is shorter than {} bytes", segment.bytes),
         )),
         None => Err(Error::Missing {
             storage: segment.place.storage.clone(),
@@ -280,7 +280,7 @@ fn check_sum(segment: &Segment, expected: u32, bytes: &[u8]) -> Result<(), Error
         found if found == expected => Ok(()),
         found => Err(damaged(
             segment,
-            format!("a checksum is {found:08x} instead of {expected:08x}"),
+            format!("checksum mismatch: found {found:08x}, expected {expected:08x}"),
         )),
     }
 }

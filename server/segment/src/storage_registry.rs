@@ -185,15 +185,17 @@ impl Files {
         if credentials.is_none() && (!options.machine_credentials || def.config.endpoint.is_some())
         {
             return Err(Error::definition(
-                "CREDENTIALS are missing; the machine's own role needs `storage.machine_credentials = true` and no endpoint",
+                "CREDENTIALS are missing; using the machine's own cloud role requires `storage.machine_credentials = true` and no endpoint",
             ));
         }
         let runtime = options
             .runtime
             .clone()
-            .ok_or_else(|| Error::definition("this server reaches no buckets"))?;
+            .ok_or_else(|| Error::definition("this server cannot access buckets"))?;
         let store = client::build(def, credentials.as_ref()).map_err(|_| {
-            Error::definition("no client can be made of these CREDENTIALS: is the key complete?")
+            Error::definition(
+                "cannot create a client from these CREDENTIALS; check that the key is complete",
+            )
         })?;
         let (prefix, timeout) = (
             def.config.prefix.clone().unwrap_or_default(),

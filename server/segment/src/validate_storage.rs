@@ -22,24 +22,24 @@ fn require(holds: bool, rule: &str) -> Result<(), Error> {
 pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(), Error> {
     require(
         def.config == BucketConfig::default(),
-        "a folder has no REGION or CONFIG",
+        "a filesystem storage does not take REGION or CONFIG",
     )?;
     let path = Path::new(&def.base);
     require(
         path.is_absolute() && !path.components().any(|part| part == Component::ParentDir),
-        "PATH is an absolute path without `..`",
+        "PATH must be an absolute path without `..`",
     )?;
     if def.revision > 1 {
         return Ok(());
     }
     require(
         local.is_none_or(|local| !resolved(path).starts_with(resolved(local))),
-        "PATH lies inside the storage `local`",
+        "PATH must not be inside the storage `local`",
     )?;
     require(
         local
             .is_none_or(|local| !resolved(path).starts_with(resolved(&local.with_file_name("db")))),
-        "PATH lies inside `db`, which a restore replaces",
+        "PATH must not be inside `db`, which a restore replaces",
     )?;
     let is_empty = match std::fs::read_dir(path) {
         Ok(entries) => entries
@@ -50,7 +50,7 @@ pub(crate) fn check_folder(def: &StorageDef, local: Option<&Path>) -> Result<(),
     };
     require(
         is_empty || path.join(lease::FILE).exists(),
-        "PATH holds other files: name an empty or a new folder",
+        "PATH contains other files; use an empty or new directory",
     )
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn check_apart(def: &StorageDef, other: &StorageDef) -> Result<(), Er
         && (top(def).starts_with(top(other)) || top(other).starts_with(top(def)));
     require(
         !overlaps,
-        &format!("it would share its place with storage `{}`", other.id),
+        &format!("its location overlaps with storage `{}`", other.id),
     )
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn check_bucket(def: &StorageDef) -> Result<(), Error> {
     };
     require(
         is_word(&def.base, "-._"),
-        "the name of a bucket has letters, digits and - . _",
+        "a bucket name may contain only letters, digits and - . _",
     )?;
     require(
         config
@@ -108,14 +108,14 @@ pub(crate) fn check_bucket(def: &StorageDef) -> Result<(), Error> {
             .iter()
             .chain(&config.account)
             .all(|text| is_word(text, "-")),
-        "region and account have letters, digits and -",
+        "region and account may contain only letters, digits and -",
     )?;
     require(
         config
             .prefix
             .as_ref()
             .is_none_or(|prefix| names::is_plain_path(&prefix.to_ascii_lowercase())),
-        "a prefix is a path of letters, digits and . _ - @ + =",
+        "the prefix must be a path of letters, digits and . _ - @ + =",
     )?;
     let has_trailing_dot = |prefix: &String| prefix.split('/').any(|name| name.ends_with('.'));
     require(
@@ -126,11 +126,11 @@ pub(crate) fn check_bucket(def: &StorageDef) -> Result<(), Error> {
     )?;
     require(
         def.kind == StorageKind::S3 || (config.region.is_none() && config.path_style.is_none()),
-        "region and path_style are for s3",
+        "region and path_style apply only to s3",
     )?;
     require(
         (def.kind == StorageKind::Azure) == config.account.is_some(),
-        r#"azure, and only azure, has CONFIG '{"account": "…"}'"#,
+        r#"CONFIG '{"account": "…"}' is required for azure and not allowed for other types"#,
     )?;
     config
         .endpoint
@@ -145,7 +145,7 @@ fn check_endpoint(endpoint: &str, config: &BucketConfig) -> Result<(), Error> {
     let has_scheme = endpoint.starts_with("https://") || endpoint.starts_with("http://");
     let url = Url::parse(endpoint).ok().filter(|_| is_plain && has_scheme);
     let url = url.ok_or_else(|| {
-        Error::definition("endpoint is a URL such as https://s3.example.com, without user or query")
+        Error::definition("endpoint must be a URL such as https://s3.example.com, without a user name or query string")
     })?;
     require(
         url.scheme() == "https" || config.allow_http == Some(true),
@@ -161,7 +161,7 @@ fn check_endpoint(endpoint: &str, config: &BucketConfig) -> Result<(), Error> {
     };
     require(
         !is_forbidden(address),
-        "endpoint is a link-local or metadata address",
+        "endpoint must not be a link-local or metadata address",
     )?;
     require(
         config.path_style != Some(false),

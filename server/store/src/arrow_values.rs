@@ -29,7 +29,7 @@ pub(crate) fn stored_values(
         if column.is_null(row) {
             return Ok(Value::Null);
         }
-        read(row).map_err(|_| Error::corrupt("segment", "a value does not fit into its column"))
+        read(row).map_err(|_| Error::corrupt("segment", "a value does not match its column type"))
     })
 }
 

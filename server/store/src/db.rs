@@ -236,7 +236,7 @@ impl Store {
             };
             let Damage { path, offset, .. } = damage;
             if was_at_risk && !is_short {
-                tracing::warn!(path = %path.display(), offset, "the log ends here: later commits were not synced");
+                tracing::warn!(path = %path.display(), offset, "the write-ahead log ends here; later commits were never synced");
             } else {
                 return Err(Error::DamagedLog { path, offset });
             }

@@ -7,63 +7,63 @@ use kalam_link_core::ErrorCode;
 /// A failed storage operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("data folder {path} is in use by another process")]
+    #[error("data directory {path} is in use by another process")]
     InUse { path: PathBuf },
-    #[error("data folder {path} was written by a newer version of KalamDB")]
+    #[error("data directory {path} was written by a newer version of KalamDB")]
     NewerVersion { path: PathBuf },
-    #[error("data folder {path} cannot be made or read")]
+    #[error("data directory {path} cannot be created or read")]
     Folder {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("data folder {path} cannot be opened")]
+    #[error("data directory {path} cannot be opened")]
     Open {
         path: PathBuf,
         #[source]
         source: rocksdb::Error,
     },
     #[error(
-        "the write-ahead log {} is damaged at byte {offset}, and acknowledged writes follow; bring it back from a copy, \
-         or start with --recover, which gives up whatever was written after the damage",
+        "the write-ahead log {} is corrupt at byte {offset}, and acknowledged writes follow; restore it from a copy, \
+         or start with --recover, which discards everything written after that point",
         path.display()
     )]
     DamagedLog { path: PathBuf, offset: u64 },
     #[error(
-        "data folder {} lacks a part of the write-ahead log, and acknowledged writes with it; bring it back from a copy, \
-         or start with --recover, which gives up all that is in the log",
+        "data directory {} is missing part of the write-ahead log, including acknowledged writes; restore it from a copy, \
+         or start with --recover, which discards the whole log",
         path.display()
     )]
     MissingLog { path: PathBuf },
     #[error(
-        "data folder {} lacks a part of the write-ahead log: it ends before writes that were acknowledged; bring it back \
-         from a copy, or start with --recover, which keeps what is there",
+        "data directory {} is missing part of the write-ahead log: the log ends before acknowledged writes; restore it \
+         from a copy, or start with --recover, which keeps the remaining writes",
         path.display()
     )]
     ShortLog { path: PathBuf },
     #[error(
-        "data folder {} lacks the file CURRENT, as a copy does that was broken off; copy all of it again",
+        "data directory {} is missing the file CURRENT, which suggests an interrupted copy; copy the whole directory again",
         path.display()
     )]
     Incomplete { path: PathBuf },
     #[error(
-        "{} has segments, but the database beside it is gone; bring back the folder `db`, or start with --recover, which \
+        "{} contains segments, but the database next to it is missing; restore the directory `db`, or start with --recover, which \
          keeps the rows that were flushed",
         path.display()
     )]
     DatabaseLost { path: PathBuf },
-    #[error("{} cannot be recovered: {reason}; bring it back from a copy, or move it away to give up its rows", path.display())]
+    #[error("{} cannot be recovered: {reason}; restore it from a copy, or move it away to discard its rows", path.display())]
     Unrecoverable { path: PathBuf, reason: String },
     #[error(
-        "{} and {} are of tables that never were in one database: one was dropped, or left behind when a backup was restored; \
-         move the folders of that one away",
+        "{} and {} describe conflicting tables: one was dropped, or was left behind when a backup was restored; \
+         move that table's directories away",
         manifests[0].display(),
         manifests[1].display()
     )]
     RivalTables { manifests: [PathBuf; 2] },
     #[error(transparent)]
     Files(#[from] kalam_segment::Error),
-    #[error("the store was not told where its segments are")]
+    #[error("no storage for segments is configured")]
     NoFiles,
     /// An error from a scan's filter, passed back to the code that supplied the filter.
     #[error("a filter failed")]

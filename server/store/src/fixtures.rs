@@ -29,7 +29,7 @@ mod indexes;
 type Lines = BTreeMap<String, Vec<u8>>;
 
 fn path(file: &str) -> PathBuf {
-    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo says where the package is"))
+    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR"))
         .join("fixtures")
         .join(file)
 }

@@ -478,8 +478,8 @@ impl Scan {
         Self(Walk::new(snapshot, Family::Rows, bounds, direction))
     }
 
-    /// The next row with its bytes.
-    #[allow(clippy::should_implement_trait)] // lends the row
+    /// Returns the next row's sequence number and bytes.
+    #[allow(clippy::should_implement_trait)] // the result borrows from the scan
     pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
         match self.0.next()? {
             Some((key, row)) => Ok(Some((key::seq_of(key)?, row))),
@@ -566,7 +566,7 @@ pub(crate) fn encode_seq(seq: SeqId) -> Vec<u8> {
 fn decode_seq(value: &[u8]) -> Result<SeqId, Error> {
     match split_seq(value)? {
         (seq, []) => Ok(seq),
-        _ => Err(Error::corrupt("key entry", "has bytes left over")),
+        _ => Err(Error::corrupt("key entry", "has trailing bytes")),
     }
 }
 

@@ -55,7 +55,7 @@ impl<'a> Entries<'a> {
     }
 
     pub fn put(&self, batch: &mut Batch, entry: &IndexEntry) {
-        let key_bytes = u16::try_from(entry.key.0.len()).expect("longer keys are refused");
+        let key_bytes = u16::try_from(entry.key.0.len()).expect("longer keys are rejected");
         let value = key::joined(&hot::encode_seq(entry.seq), &key_bytes.to_be_bytes());
         batch.put(
             Family::Keys,

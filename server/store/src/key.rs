@@ -294,7 +294,7 @@ pub fn decode_key(key: &RowKey, types: &[DataType]) -> Result<Vec<Value>, Error>
     if rest.0.is_empty() {
         Ok(values)
     } else {
-        Err(Error::corrupt("key", "has bytes left over"))
+        Err(Error::corrupt("key", "has trailing bytes"))
     }
 }
 
@@ -519,7 +519,12 @@ impl Input<'_> {
             match self.array()? {
                 [0] => return Ok(numbers),
                 [END] => numbers.push(self.float()?),
-                _ => return Err(Error::corrupt("key", "has an unknown mark in an embedding")),
+                _ => {
+                    return Err(Error::corrupt(
+                        "key",
+                        "has an unknown marker in an embedding",
+                    ));
+                }
             }
         }
     }
@@ -527,7 +532,7 @@ impl Input<'_> {
     fn decimal(&mut self, scale: u8) -> Result<Decimal, Error> {
         self.decimal_parts(scale)
             .transpose()
-            .unwrap_or(Err(Error::corrupt("key", "has no decimal")))
+            .unwrap_or(Err(Error::corrupt("key", "has an invalid decimal")))
     }
 
     /// Parses a decimal. Returns `None` if the number is out of range.

@@ -50,9 +50,10 @@ pub const COUNTERS: Space<str, u64> = Space::new(10, "counter");
 pub const SCHEMAS: Space<(GroupId, TableNumber, u32), TableDef> = Space::new(11, "schema copy");
 /// The last sequence number that each group assigned (I1).
 pub const LAST_SEQ: Space<GroupId, SeqId> = Space::new(12, "last sequence number");
-/// What the current run may lose with the machine; nothing once it has ended in order.
-pub const AT_RISK: Space<Whole, AtRisk> = Space::new(13, "mark of a run");
-/// Below this a group cannot tell what has changed since: whoever resumes there loads anew (I6).
+/// The commits that a machine crash could lose during the current run. A graceful shutdown resets it to `Nothing`.
+pub const AT_RISK: Space<Whole, AtRisk> = Space::new(13, "at-risk marker");
+/// The resume floor of each group. Changes below it are no longer known, so a subscriber that resumes there must resync
+/// (I6).
 pub const RESUME_FLOOR: Space<GroupId, SeqId> = Space::new(14, "resume floor");
 /// The resume floors of each table in a group.
 pub const TABLE_FLOORS: Space<(GroupId, TableNumber), TableFloors> =
@@ -66,16 +67,16 @@ pub(crate) const SEGMENTS: Space<(Slice, SeqId), Segment> = Space::new(17, "segm
 /// Dead rows, which were updated or deleted after their segment was started. Keyed by segment name and row sequence
 /// number.
 pub(crate) const DEAD: Space<(Slice, SeqId, SeqId), Dead> = Space::new(18, "dead row");
-/// The segment of a slice that is being made.
-pub const BEGUN: Space<Slice, Begun> = Space::new(19, "begun segment");
-/// What is to be done to files, with the position at which it was asked for. So work that is asked for again while it is
-/// being done has a key of its own, and stays.
-pub const FILE_WORK: Space<(FileWork, SeqId), (FileWork, SeqId)> = Space::new(20, "file work");
+/// The pending segment of each slice.
+pub const BEGUN: Space<Slice, Begun> = Space::new(19, "pending segment");
+/// Queued file tasks, each with the sequence number at which it was requested. A task that is requested again while it
+/// runs gets a new key, so it stays queued.
+pub const FILE_WORK: Space<(FileWork, SeqId), (FileWork, SeqId)> = Space::new(20, "file task");
 /// Storages by id.
 pub const STORAGES: Space<str, StorageDef> = Space::new(21, "storage");
-/// Whose each folder is, from its first segment until it is empty.
-pub const FOLDERS: Space<Place, SliceFolder> = Space::new(22, "folder");
-/// Files that wait for their removal, oldest first.
+/// The slice that owns each storage directory, from its first segment until it is empty.
+pub const FOLDERS: Space<Place, SliceFolder> = Space::new(22, "directory");
+/// Replaced files that await deletion, oldest first.
 pub const REPLACED: Space<(Timestamp, SeqId), Replaced> = Space::new(23, "replaced file");
 /// The tokens that this database last wrote to each storage's lease.
 pub const LEASES: Space<str, lease::Numbers> = Space::new(24, "lease");
@@ -320,7 +321,7 @@ pub(crate) fn put_format_version(batch: &mut Batch, version: u32) {
 pub(crate) fn decode<V: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<V, Error> {
     record::decode(bytes).map_err(|error| match error {
         RecordError::Version => Error::corrupt(what, "unknown version"),
-        RecordError::Content(_) => Error::corrupt(what, "not the expected record"),
+        RecordError::Content(_) => Error::corrupt(what, "unexpected record contents"),
     })
 }
 

@@ -173,7 +173,7 @@ impl<'a> Stored<'a> {
         };
         match stored.end(layout.var_cells) == data.len() {
             true => Ok(stored),
-            false => Err(corrupt("values do not fill it")),
+            false => Err(corrupt("length does not match its values")),
         }
     }
 
@@ -228,7 +228,7 @@ impl<'a> Stored<'a> {
 }
 
 fn widen_stored(value: Value, data_type: DataType) -> Result<Value, Error> {
-    widen(value, data_type).ok_or(corrupt("a value does not fit into its column"))
+    widen(value, data_type).ok_or(corrupt("a value does not match its column type"))
 }
 
 fn read_value(data_type: DataType, bytes: &[u8]) -> Result<Value, Error> {
@@ -277,7 +277,7 @@ fn read_text(bytes: &[u8]) -> Result<&str, Error> {
 fn read_floats(bytes: &[u8], length: u32) -> Result<impl Iterator<Item = f32> + '_, Error> {
     let (floats, rest) = bytes.as_chunks::<4>();
     if floats.len() != length as usize || !rest.is_empty() {
-        return Err(corrupt("embedding has another length"));
+        return Err(corrupt("embedding has the wrong length"));
     }
     Ok(floats.iter().map(|float| f32::from_le_bytes(*float)))
 }

@@ -202,8 +202,8 @@ impl Scan {
         })
     }
 
-    /// The next row with its bytes.
-    #[allow(clippy::should_implement_trait)] // lends the row
+    /// Returns the next row's sequence number and bytes.
+    #[allow(clippy::should_implement_trait)] // the result borrows from the scan
     pub fn next(&mut self) -> Result<Option<(SeqId, &[u8])>, Error> {
         if let Some(last) = self.last.take() {
             self.lanes[last].step(self.direction)?;

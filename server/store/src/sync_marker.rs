@@ -55,7 +55,7 @@ impl SyncedMark {
         }
         match self.file.write_all_at(&encode(sequence), 0) {
             Ok(()) => *noted = sequence,
-            Err(error) => tracing::warn!(%error, "the file {FILE_NAME} cannot be written"),
+            Err(error) => tracing::warn!(%error, "cannot write the file {FILE_NAME}"),
         }
     }
 }

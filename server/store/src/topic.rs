@@ -22,10 +22,10 @@ use crate::meta::{self, MetaKey, PrefixOf, Space};
 pub const TOPICS: Space<TableId, TopicDef> = Space::new(30, "topic");
 /// Each data group's copies of topic definitions.
 pub const COPIES: Space<(GroupId, TopicNumber), TopicDef> = Space::new(31, "topic copy");
-const EXTENTS: Space<Partition, Extent> = Space::new(32, "extent of a partition");
+const EXTENTS: Space<Partition, Extent> = Space::new(32, "partition extent");
 const MESSAGES: Space<(Partition, u64), Message> = Space::new(33, "message");
-/// The offsets of each user's messages, for the purge of an account.
-const OF_USERS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "message of a user");
+/// The offsets of each user's messages, used to purge an account.
+const OF_USERS: Space<(TopicNumber, UserId, u64), u64> = Space::new(34, "user message offset");
 
 /// The entry in [`meta::COUNTERS`] for the next topic number.
 pub const TOPIC_COUNTER: &str = "topic";

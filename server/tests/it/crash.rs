@@ -212,7 +212,7 @@ async fn i12_a_damaged_log_is_no_shorter_one() {
 
     let said = server.refused_start();
     assert!(
-        said.contains("is damaged at byte") && said.contains("--recover"),
+        said.contains("is corrupt at byte") && said.contains("--recover"),
         "{said}"
     );
     let server = server.start_again_with(&["--recover"]).await;

@@ -192,13 +192,13 @@ impl Bucket {
         let task = runtime.spawn(async move {
             tokio::select! {
                 answer = request => answer.map_err(Failure::from),
-                () = tokio::time::sleep(limit) => Err(Failure::Outage(format!("no answer within {} ms", limit.as_millis()))),
-                () = closed(closing) => Err(Failure::Outage("the server is stopping".to_owned())),
+                () = tokio::time::sleep(limit) => Err(Failure::Outage(format!("no response within {} ms", limit.as_millis()))),
+                () = closed(closing) => Err(Failure::Outage("the server is shutting down".to_owned())),
             }
         });
         let answer = task
             .await
-            .unwrap_or_else(|_| Err(Failure::Request("the request could not be made".to_owned())));
+            .unwrap_or_else(|_| Err(Failure::Request("the request could not be sent".to_owned())));
         match &answer {
             Err(Failure::Outage(cause)) => pause.begin(self.timeout / 4, cause),
             // Users do not see the cause, so it is logged for administrators.

@@ -64,7 +64,7 @@ pub(crate) fn build(
         StorageKind::S3 => Arc::new(s3(def, credentials).with_retry(retry).build()?),
         StorageKind::Azure => Arc::new(azure(def, credentials).with_retry(retry).build()?),
         StorageKind::Gcs => Arc::new(gcs(def, credentials).with_retry(retry).build()?),
-        StorageKind::Filesystem => unreachable!("a folder has no client"),
+        StorageKind::Filesystem => unreachable!("a filesystem storage has no client"),
     })
 }
 
@@ -156,7 +156,7 @@ impl Resolve for Guarded {
         Box::pin(async move {
             let addresses: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
             if addresses.iter().any(|address| is_forbidden(address.ip())) {
-                return Err("the host has a link-local or metadata address".into());
+                return Err("the host resolves to a link-local or metadata address".into());
             }
             Ok(Box::new(addresses.into_iter()) as Addrs)
         })

@@ -101,7 +101,7 @@ impl Storage {
     fn not_found(&self, file: &str) -> Error {
         self.failure(
             file,
-            &io::Error::other("what was written is not found again"),
+            &io::Error::other("a file that was just written cannot be found"),
         )
     }
 }

@@ -69,7 +69,7 @@ pub async fn avoid_others(
                 return Ok(folder);
             }
             None => {
-                tracing::warn!(place = ?folder.place, "a folder has segments that this database does not list; it is left alone")
+                tracing::warn!(place = ?folder.place, "a directory contains segments that this database does not know; leaving it untouched")
             }
         }
         folder.place.folder += &suffix(folder.table);

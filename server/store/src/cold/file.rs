@@ -128,7 +128,7 @@ fn widened(layouts: &Layouts, column: usize, stored: ArrayRef) -> Result<ArrayRe
         .map(|column| arrow_type(column.data_type));
     match wanted {
         Some(wanted) if wanted != *stored.data_type() => arrow::compute::cast(&stored, &wanted)
-            .map_err(|_| Error::corrupt("segment", "a column has another type")),
+            .map_err(|_| Error::corrupt("segment", "a column has an unexpected type")),
         _ => Ok(stored),
     }
 }

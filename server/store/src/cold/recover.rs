@@ -265,7 +265,7 @@ impl Recovery<'_> {
             segments,
         } = read(path)?;
         let place = place_of(path, self.local)
-            .ok_or_else(|| unrecoverable(path, &"it needs a folder of its own"))?;
+            .ok_or_else(|| unrecoverable(path, &"it must be in its own directory"))?;
         let folder = SliceFolder {
             table: versions[0].number,
             scope,
@@ -304,7 +304,7 @@ impl Recovery<'_> {
         match wait(kalam_segment::verify(&self.store.files()?.local(), segment)) {
             Ok(()) => {}
             Err(kalam_segment::Error::Missing { .. }) => {
-                tracing::warn!(path = %path.display(), rows = segment.rows, "the file is missing: its rows are given up");
+                tracing::warn!(path = %path.display(), rows = segment.rows, "segment file is missing; its rows are lost");
                 return Ok(());
             }
             Err(error) => return Err(unrecoverable(&path, &error.for_administrators())),

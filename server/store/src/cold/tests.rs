@@ -318,7 +318,7 @@ fn no_flipped_bit_gives_a_wrong_row() {
                 .rows()
                 .unwrap_err()
                 .to_string()
-                .contains("fewer than")
+                .contains("shorter than")
         );
     }
 }

@@ -127,7 +127,7 @@ impl ColumnBuilders {
         let options =
             RecordBatchOptions::new().with_row_count(Some(std::mem::take(&mut self.rows)));
         RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)
-            .map_err(|_| corrupt("a column that is not null has a NULL"))
+            .map_err(|_| corrupt("a NOT NULL column contains NULL"))
     }
 }
 
@@ -246,7 +246,7 @@ impl Builder {
                 builder.values().append_slice(floats);
                 builder.append(true);
             }
-            _ => return Err(corrupt("a value does not fit into its column")),
+            _ => return Err(corrupt("a value does not match its column type")),
         }
         Ok(())
     }

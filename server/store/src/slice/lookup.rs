@@ -55,7 +55,7 @@ impl Lookup {
             }
             row = Box::pin(self.fetch(seq, &seqs)).await?;
         }
-        let row = row.ok_or(Error::corrupt("key entry", "leads to no row"))?;
+        let row = row.ok_or(Error::corrupt("key entry", "refers to a missing row"))?;
         Ok(Some((seq, row)))
     }
 

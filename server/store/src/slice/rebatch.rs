@@ -47,7 +47,7 @@ impl Gathered {
         let column = |column: usize| {
             let arrays = self.pieces.iter().map(|piece| &*piece.arrays[column]);
             interleave(&Vec::<&dyn Array>::from_iter(arrays), &places)
-                .expect("the pieces of a scan have the same types, and few megabytes")
+                .expect("the pieces of a scan have the same types, and total only a few megabytes")
         };
         let (arrays, rows) = ((0..width).map(column).collect(), places.len());
         self.rows -= rows;

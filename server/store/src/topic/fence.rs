@@ -12,7 +12,7 @@ use crate::db::Reader;
 use crate::error::Error;
 use crate::meta::Space;
 
-const FENCES: Space<(TableId, GroupName), Fence> = Space::new(39, "fence of a dropped group");
+const FENCES: Space<(TableId, GroupName), Fence> = Space::new(39, "consumer group fence");
 
 /// Only the newest fences are kept, so that groups with random names do not accumulate.
 const FENCES_MAX: usize = 4_096;

@@ -14,8 +14,10 @@ use crate::db::Reader;
 use crate::error::Error;
 use crate::meta::{PrefixOf, Space};
 
-const POSITIONS: Space<(Partition, GroupName), Position> = Space::new(35, "position of a group");
-/// Word n has the offsets from 64 n on, lowest bit first. No bit is set below the position.
+const POSITIONS: Space<(Partition, GroupName), Position> =
+    Space::new(35, "consumer group position");
+/// The bitmap of acknowledged offsets. Word n covers the offsets from 64 × n, lowest bit first. No bit below the
+/// position is set.
 const WORDS: Space<(Partition, GroupName, u64), u64> = Space::new(36, "acknowledged offsets");
 
 const WORD_BITS: u64 = u64::BITS as u64;
