@@ -6,15 +6,16 @@
 
 mod api_key;
 mod ddl;
+mod effects;
 mod index;
-pub(crate) mod member_changes;
-mod meta;
-mod policy_needs;
-mod reconcile;
+pub(crate) mod membership_changes;
+mod meta_group;
+mod policy_dependencies;
+mod reconcile_schemas;
 mod saved_query;
 mod segment;
-mod taps;
 mod topic;
+mod topic_sources;
 mod user;
 mod write;
 
@@ -29,14 +30,15 @@ use kalam_store::index::Entries;
 use kalam_store::meta::{self as store_meta, TableFloors};
 use kalam_store::{Batch, Layouts, Slice, Store, hot, requests, stream};
 
-use member_changes::{MemberQueries, member_queries};
-pub(crate) use reconcile::reconcile;
-use taps::Taps;
+pub use effects::Effects;
+pub(crate) use effects::SliceName;
+use membership_changes::{MemberQueries, member_queries};
+pub(crate) use reconcile_schemas::reconcile;
 pub(crate) use topic::partition_of;
+use topic_sources::Taps;
 
 use crate::catalog::Catalog;
 use crate::error::Error;
-use crate::published::Effects;
 
 /// Why a command came to nothing: everything that it put into the batch is taken back.
 enum Refusal {

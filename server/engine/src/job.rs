@@ -1,11 +1,11 @@
 //! Background work. What it finds out goes through propose like everything else.
 
-mod cold;
+mod cold_tier;
 mod indexer;
-mod list;
+mod registry;
 mod retention;
 
-pub use cold::{ColdTier, Order};
+pub use cold_tier::{ColdTier, Order};
 pub(crate) use indexer::Indexer;
-pub use list::{Job, JobInfo, JobKind, JobStatus, Jobs, table_job_parameters};
+pub use registry::{Job, JobInfo, JobKind, JobStatus, Jobs, table_job_parameters};
 pub(crate) use retention::Retention;

@@ -10,19 +10,19 @@
 //! A subscription joins its feed before it takes its snapshot, so that no change falls between the two (I6). Nothing
 //! here opens a socket: the server drives a [`Conn`] for each.
 
-mod conn;
+mod connection;
 mod encode;
 mod feed;
-mod hub;
-mod index;
-mod info;
-mod job;
-mod load;
-mod queue;
+mod feed_index;
+mod introspection;
+mod limit_window;
+mod load_job;
+mod outbound_queue;
 mod resume;
-mod served;
-mod viewer;
-mod window;
+mod routing;
+mod row_loader;
+mod row_security;
+mod system_tables;
 
 use std::sync::{Arc, OnceLock};
 
@@ -32,22 +32,22 @@ use kalam_model::name::NameError;
 use kalam_model::{Caller, Timestamp};
 use kalam_store::Store;
 
-pub use conn::{Conn, ConnOptions, Identity, Output};
-pub use info::{LiveInfo, SessionInfo};
-pub use job::{LoadJob, Loaded};
-pub use load::Pause;
-pub use queue::{Bounds, ConnQueue, Peer};
-pub use served::{ReadRows, ServedTable};
-pub use window::check_limit;
+pub use connection::{Conn, ConnOptions, Identity, Output};
+pub use introspection::{LiveInfo, SessionInfo};
+pub use limit_window::check_limit;
+pub use load_job::{LoadJob, Loaded};
+pub use outbound_queue::{Bounds, ConnQueue, Peer};
+pub use row_loader::Pause;
+pub use system_tables::{ReadRows, ServedTable};
 
 use feed::{Feed, Subscriber};
-use hub::{Committed, Hub, Router};
-use served::Served;
+use routing::{Committed, Hub, Router};
+use system_tables::Served;
 
-use crate::apply::Applier;
+use crate::apply::{Applier, Effects};
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
-use crate::published::{Effects, Published};
+use crate::node_state::Published;
 
 /// Live queries of a node.
 pub struct Live {
@@ -225,7 +225,7 @@ impl Live {
         let wanted = session_id.parse().ok();
         self.hub.visit_connections(|number, connected| {
             if Some(number) == wanted {
-                connected.queue.push(queue::Event::SessionKilled);
+                connected.queue.push(outbound_queue::Event::SessionKilled);
             }
         });
     }

@@ -14,9 +14,9 @@ use kalam_store::{Slice, stream};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use crate::Engine;
+use crate::consumers::Worker;
+use crate::engine::Engine;
 use crate::error::Error;
-use crate::topics::Worker;
 
 /// Rows that one command deletes.
 const DELETED_AT_ONCE: usize = 1_024;

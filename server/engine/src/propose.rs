@@ -2,12 +2,12 @@
 //! savepoint of one batch, commits the batch with one fsync, and answers them all.
 
 mod local;
-mod sync;
+mod sync_timer;
 
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kalam_model::{Applied, Command, GroupId};
+use kalam_model::{Applied, Command, GroupId, Rejection};
 use parking_lot::RwLock;
 
 use crate::error::Error;
@@ -24,14 +24,21 @@ pub trait Proposer: Send + Sync {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_>;
 }
 
-/// When a write is answered.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Durability {
-    /// After its fsync.
-    Sync,
-    /// After the operating system has it; fsync follows within the window. A power cut may lose that much, the death of
-    /// the process nothing.
-    Relaxed { window_ms: u32 },
+pub(crate) fn done(applied: Applied) -> Result<(), Error> {
+    match applied {
+        Applied::Done => Ok(()),
+        other => Err(unexpected(other)),
+    }
+}
+
+/// An answer that the caller has no words of its own for.
+pub(crate) fn unexpected(applied: Applied) -> Error {
+    match applied {
+        Applied::Rejected(Rejection::NeededByPolicy { policy, table }) => {
+            Error::NeededByPolicy { policy, table }
+        }
+        other => Error::UnexpectedAnswer(Box::new(other)),
+    }
 }
 
 /// Whether writes are accepted, shared by all threads that write.

@@ -7,14 +7,12 @@
 //! ```
 //!
 //! The store alone says which messages there are and which are acknowledged. Who has which is known in memory only
-//! ([`lanes`]), so a start gives out again whatever is not acknowledged. Nothing here has a thread or a timer: a consumer that
+//! ([`crate::consumers`]), so a start gives out again whatever is not acknowledged. Nothing here has a thread or a timer: a consumer that
 //! waits does the work when it is woken.
 
-mod access;
+mod access_control;
+mod acknowledge;
 mod consume;
-mod dispatch;
-mod lanes;
-mod report;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,17 +21,17 @@ use kalam_model::topic::{GroupName, TopicCommand, TopicDef};
 use kalam_model::{Applied, Command, GroupId, MetaCommand, Rejection, TableId, Timestamp};
 use kalam_store::topic::{self, progress};
 
-pub use consume::{Consumed, Delivery};
-pub(crate) use dispatch::Dispatch;
-pub use dispatch::Worker;
+pub use acknowledge::Reported;
+pub use consume::Consumed;
 pub use kalam_sql::topic::{
     Consume, LIMIT_DEFAULT, LIMIT_MAX, Report, ReportTarget, WAIT_SECONDS_MAX,
 };
-pub use report::Reported;
 
-use crate::Engine;
-use crate::ddl::{done, unexpected};
+pub use crate::consumers::{Delivery, Worker};
+
+use crate::engine::Engine;
 use crate::error::Error;
+use crate::propose::{done, unexpected};
 
 /// How many messages a topic has, and how far its groups are.
 #[derive(Clone, Debug, Default)]

@@ -4,12 +4,12 @@
 //! Access tokens and their signatures belong to the server.
 
 mod api_key;
+mod client_network;
+mod hash_queue;
 mod lockout;
-mod network;
+mod oidc;
 mod password;
-mod provider;
-mod session;
-mod turns;
+mod refresh_tokens;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,12 +23,11 @@ use kalam_store::{Store, meta};
 pub use api_key::NewApiKey;
 pub use lockout::LoginState;
 
-use crate::ddl::{done, unexpected};
 use crate::error::Error;
-use crate::propose::{LocalProposer, Proposer};
-use crate::published::Published;
+use crate::node_state::Published;
+use crate::propose::{LocalProposer, Proposer, done, unexpected};
+use client_network::Network;
 use lockout::Lockout;
-use network::Network;
 use password::Passwords;
 
 /// The account that the first start makes.
@@ -190,7 +189,7 @@ impl Users {
             Credential::Password(password) => Authentication::Password {
                 hash: self.hash_password(&user.id, password).await?,
             },
-            Credential::OAuth(identity) => provider::authentication(identity)?,
+            Credential::OAuth(identity) => oidc::authentication(identity)?,
             Credential::Internal => Authentication::Internal,
         };
         let record = UserRecord {
@@ -416,7 +415,7 @@ impl Users {
                 .ok_or_else(|| Error::UserNotFound(id.clone()))?;
             let mut user = UserRecord::clone(&stored);
             change(&mut user)?;
-            provider::end_older_tokens(&stored, &mut user);
+            oidc::end_older_tokens(&stored, &mut user);
             user.revision += 1;
             match self
                 .meta(MetaCommand::PutUser { user: user.clone() })

@@ -5,7 +5,7 @@ use kalam_model::{
 };
 use kalam_store::{Batch, meta};
 
-use super::{Applier, Refusal, policy_needs};
+use super::{Applier, Refusal, policy_dependencies};
 use crate::catalog::Table;
 
 impl Applier {
@@ -108,7 +108,7 @@ impl Applier {
             return Err(Rejection::Stale.into());
         }
         self.check_topics_fit(&table)?;
-        policy_needs::check_alter(&self.catalog, &stored.def, &table)?;
+        policy_dependencies::check_alter(&self.catalog, &stored.def, &table)?;
         if table.policies.is_some() {
             batch.use_format_4()?;
         }
@@ -123,7 +123,7 @@ impl Applier {
         id: &TableId,
         number: TableNumber,
     ) -> Result<Applied, Refusal> {
-        policy_needs::check_drop_table(&self.catalog, &self.stored_table(id, number)?.def)?;
+        policy_dependencies::check_drop_table(&self.catalog, &self.stored_table(id, number)?.def)?;
         meta::TABLES.delete(batch, id);
         meta::TABLE_HISTORY.delete_under(batch, &number)?;
         meta::INDEXES.delete_under(batch, &number)?;

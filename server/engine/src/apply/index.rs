@@ -12,7 +12,7 @@ use kalam_model::{
 use kalam_store::index::{self, Entries, VALUES_BYTES_MAX};
 use kalam_store::{Batch, Slice, meta};
 
-use super::{Applier, Refusal, policy_needs};
+use super::{Applier, Refusal, policy_dependencies};
 
 /// The meta group's part.
 impl Applier {
@@ -72,7 +72,7 @@ impl Applier {
             .get(batch, &(table, index))?
             .ok_or(Rejection::Stale)?;
         if let Some(stored) = self.catalog.table_by_number(table) {
-            policy_needs::check_drop_index(&self.catalog, stored, index)?;
+            policy_dependencies::check_drop_index(&self.catalog, stored, index)?;
         }
         meta::INDEXES.delete(batch, &(table, index));
         self.publish_indexes(batch, table)

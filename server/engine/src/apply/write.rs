@@ -14,8 +14,8 @@ use kalam_store::meta::{SWEEPS, Sweep};
 use kalam_store::{Batch, Layouts, Reader as _, Slice, cold, hot, requests, row_codec, stream};
 
 use super::index::IndexWriter;
-use super::member_changes::MemberChange;
-use super::taps::{Messages, Tap, Tapped};
+use super::membership_changes::MemberChange;
+use super::topic_sources::{Messages, Tap, Tapped};
 use super::{Applier, Refusal};
 
 /// A table as one write sees it.

@@ -3,7 +3,7 @@
 //! The database says what is to be done, so a job that a stop or crash cuts short begins anew with the next start.
 
 mod build;
-mod sweep;
+mod stale_entries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use self::build::Build;
-use super::list::{Job, JobKind, JobStatus, Jobs, table_job_parameters};
+use super::registry::{Job, JobKind, JobStatus, Jobs, table_job_parameters};
 use crate::catalog::Table;
 use crate::error::Error;
+use crate::node_state::Published;
 use crate::propose::LocalProposer;
-use crate::published::Published;
 
 /// Entries of one command. Writers wait for it, a millisecond or two.
 const COMMAND_ENTRIES: usize = 512;

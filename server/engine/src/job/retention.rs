@@ -17,10 +17,10 @@ use kalam_store::meta::{self, Whole};
 use kalam_store::{Store, hot, stream};
 use parking_lot::{Condvar, Mutex};
 
-use crate::EngineOptions;
 use crate::error::Error;
+use crate::node_state::Published;
+use crate::options::EngineOptions;
 use crate::propose::LocalProposer;
-use crate::published::Published;
 
 /// How often the job looks for what is due. Expired rows of STREAM tables are invisible before they are removed.
 const TICK_MS: u64 = 10 * SECOND_MS;

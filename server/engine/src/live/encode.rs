@@ -10,7 +10,7 @@ use kalam_model::{SeqId, Timestamp};
 use kalam_sql::{LiveQuery, SelectedColumn};
 
 use super::feed::{Feed, Shape};
-use super::window::{Placed, Shift};
+use super::limit_window::{Placed, Shift};
 
 pub(crate) fn acknowledgement(
     feed: &Feed,

@@ -11,9 +11,9 @@ use kalam_sql::{LiveQuery, Predicate};
 use kalam_store::Slice;
 use parking_lot::Mutex;
 
-use super::queue::{ConnQueue, Slot};
-use super::served::is_served;
-use super::viewer::Viewer;
+use super::outbound_queue::{ConnQueue, Slot};
+use super::row_security::Viewer;
+use super::system_tables::is_served;
 use crate::catalog::{Catalog, Table};
 
 /// What queries have in common that select and order alike: all but their filter and their limit.

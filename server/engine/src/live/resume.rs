@@ -5,10 +5,10 @@ use kalam_model::{GroupId, Purpose, SeqId, TableDef};
 use kalam_store::meta;
 
 use super::feed::Feed;
-use super::load::{LoadError, View};
+use super::row_loader::{LoadError, View};
 use crate::error::Error;
-use crate::gaps;
-use crate::permits::Rights;
+use crate::policies::Rights;
+use crate::recovery::seq_gaps;
 
 /// Why nobody can say what has changed since `from`, if so (I6).
 pub(crate) fn cannot_resume(
@@ -29,7 +29,7 @@ pub(crate) fn cannot_resume(
         .get(snapshot, &(GroupId::LOCAL, feed.key.slice.table()))?
         .unwrap_or_default();
     Ok(
-        if from > view.seq()? || gaps::is_left_out(snapshot, from)? {
+        if from > view.seq()? || seq_gaps::is_left_out(snapshot, from)? {
             Some(ResyncReason::AheadOfServer)
         } else if from < table.schema {
             Some(ResyncReason::SchemaChanged)

@@ -18,9 +18,9 @@ use kalam_store::Sync;
 use kalam_store::meta::GAPS;
 use serde_json::json;
 
-use super::queue::Event;
+use super::outbound_queue::Event;
 use super::*;
-use crate::gaps;
+use crate::recovery::seq_gaps;
 
 const START: Timestamp = Timestamp::from_unix_ms(1_767_225_600_000);
 
@@ -306,7 +306,7 @@ fn i6_nobody_resumes_from_a_number_of_another_copy() {
     let mut bench = Bench::new();
     bench.insert([1]);
     let later = START.plus_ms(60_000);
-    gaps::leave_out(&bench.store, later).unwrap();
+    seq_gaps::leave_out(&bench.store, later).unwrap();
     for (seconds, told) in [(30, &["AheadOfServer", "ack", "1"][..]), (60, &["ack"])] {
         let from = SeqId::at_time(START.plus_ms(seconds * 1_000).unix_ms());
         let mut client = bench.client();
@@ -315,7 +315,7 @@ fn i6_nobody_resumes_from_a_number_of_another_copy() {
         client.assert_told(told);
     }
     // With the clock behind there is no time that was left out.
-    gaps::leave_out(&bench.store, START).unwrap();
+    seq_gaps::leave_out(&bench.store, START).unwrap();
     let gaps = GAPS.get(&bench.store.snapshot(), &GroupId::LOCAL).unwrap();
     assert_eq!(gaps.unwrap().len(), 1);
 }
@@ -491,7 +491,7 @@ fn a_scan_ends_with_its_subscription() {
             };
             let loaded = job.run_with(&pause, &|| START);
             assert_eq!(pauses.get(), pauses_before);
-            assert!(matches!(loaded.outcome, job::Outcome::Refused { .. }));
+            assert!(matches!(loaded.outcome, load_job::Outcome::Refused { .. }));
         }
     }
 }

@@ -11,13 +11,13 @@ use kalam_store::{Batch, Snapshot, Store, Sync};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
-use super::sync::SyncTimer;
-use super::{Durability, Health, Proposer, Proposing};
-use crate::apply::Applier;
+use super::sync_timer::SyncTimer;
+use super::{Health, Proposer, Proposing};
+use crate::apply::{Applier, Effects};
 use crate::error::Error;
 use crate::live::Live;
-use crate::published::Effects;
-use crate::relaxed;
+use crate::options::Durability;
+use crate::recovery::unclean_shutdown;
 
 /// Commands that may wait for the thread; further ones wait in their tasks.
 const QUEUE_COMMANDS_MAX: usize = 1_024;
@@ -299,7 +299,7 @@ impl Writer {
     /// Unless a commit or a sync has failed.
     fn end_in_order(&self) {
         if self.health.check_failure().is_ok()
-            && let Err(error) = relaxed::end(&self.store)
+            && let Err(error) = unclean_shutdown::end(&self.store)
         {
             self.health.fail(&error);
         }
@@ -421,7 +421,7 @@ impl Writer {
             return Sync::No;
         }
         if effects.has_stream_rows() {
-            relaxed::mark_streams(batch);
+            unclean_shutdown::mark_streams(batch);
             self.streams_at_risk = true;
         }
         Sync::Yes

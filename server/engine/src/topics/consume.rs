@@ -15,12 +15,11 @@ use kalam_store::topic;
 use kalam_store::topic::progress::{self, Position};
 use tokio::time::Instant;
 
-use super::access::Access;
-use super::dispatch::{Desk, Worker};
-use super::lanes::{Holder, Lanes};
+use super::access_control::Access;
 use super::not_found;
-use crate::Engine;
 use crate::apply::partition_of;
+use crate::consumers::{Delivery, Desk, Holder, Lanes, Worker};
+use crate::engine::Engine;
 use crate::error::Error;
 
 /// An answer takes no further message once it has so many bytes.
@@ -31,17 +30,6 @@ const PAGE_MESSAGES: usize = 256;
 
 /// Pages, and messages that turn out to be gone, after which one look lets other tasks have their turn.
 const LOOK_STEPS_MAX: usize = 16;
-
-/// A message on its way to a consumer.
-#[derive(Clone, Debug)]
-pub struct Delivery {
-    pub partition: u16,
-    pub message: Message,
-    /// How often the group has got it in this run, this time included.
-    pub attempt: u32,
-    /// Of the consumer group; `None` for a reader without a group.
-    pub incarnation: Option<Incarnation>,
-}
 
 /// The answer of a CONSUME.
 #[derive(Clone, Debug, Default)]

@@ -12,8 +12,8 @@ use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
 use super::{Users, draw_hex, hex};
-use crate::ddl::done;
 use crate::error::Error;
+use crate::propose::done;
 
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;

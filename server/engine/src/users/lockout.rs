@@ -10,7 +10,7 @@ use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
-use super::network::Network;
+use super::client_network::Network;
 use crate::error::Error;
 
 /// Failures in a row before an address is locked out of a name.

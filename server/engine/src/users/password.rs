@@ -10,8 +10,8 @@ use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::network::Network;
-use super::turns::Turns;
+use super::client_network::Network;
+use super::hash_queue::Turns;
 use crate::error::Error;
 
 const CHARS_MIN: usize = 8;

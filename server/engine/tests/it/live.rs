@@ -6,13 +6,13 @@
 
 mod observer;
 mod queries;
-mod schedule;
-mod world;
+mod random_schedules;
+mod simulated_server;
 
-use schedule::Worlds;
-use world::{Bug, Tiers};
+use random_schedules::Worlds;
+use simulated_server::{Bug, Tiers};
 
-/// Schedules, in worlds of [`schedule::PER_WORLD`].
+/// Schedules, in worlds of [`random_schedules::PER_WORLD`].
 const SCHEDULES: u64 = 10_000;
 const SCHEDULES_LONG: u64 = 100_000;
 

@@ -2,14 +2,14 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests are tests
 
-mod cold;
-mod crash;
-mod definitions;
-mod failure;
+mod api_keys_and_oidc;
+mod apply_model;
+mod cold_tier;
+mod commit_failure;
+mod crash_recovery;
+mod ddl;
+mod deterministic_replay;
 mod live;
-mod model;
-mod replay;
-mod sign_in;
 mod support;
 mod users;
 mod writes;

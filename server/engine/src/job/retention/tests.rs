@@ -1,7 +1,7 @@
 use super::*;
-use crate::Durability;
 use crate::apply::Applier;
 use crate::live::Live;
+use crate::options::Durability;
 use crate::propose::LocalOptions;
 use kalam_model::{
     Authentication, ColumnId, Namespace, RefreshFamily, Role, RowKey, Scope, TableId, TableOptions,

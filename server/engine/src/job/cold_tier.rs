@@ -1,0 +1,184 @@
+//! The thread `kalam-cold`, which does all work on files, and the handle through which statements ask it for some.
+//!
+//! ```text
+//! commits ─ news ─> due: which slices? ─┐
+//!                                       ├─> run: a job's slices ─> plan: which seqs? ─> round: begin, write, add
+//! STORAGE FLUSH, COMPACT, CHECK ────────┘                                                       │
+//! DROP, ALTER, UPDATE, DELETE ─────────────> file_work: manifests, replaced files <─────────────┘
+//! ```
+//!
+//! One thread, so that no file is being written while its folder is put in order. It sleeps while nothing is due.
+
+mod file_maintenance;
+mod flush_policy;
+mod handles;
+mod purged_user_files;
+mod running_job;
+mod segment_plan;
+mod storage_admin;
+mod worker;
+mod write_segments;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::thread::JoinHandle;
+
+use kalam_model::TableNumber;
+use kalam_segment::Probe;
+use kalam_store::Store;
+use kalam_store::cold::owner;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+pub use running_job::Order;
+
+use self::handles::Tools;
+use self::worker::{Request, Worker};
+use super::registry::{Job, Jobs};
+use crate::error::Error;
+use crate::node_state::Published;
+use crate::options::EngineOptions;
+use crate::propose::LocalProposer;
+
+/// Requests that may wait for the thread.
+const REQUESTS_MAX: usize = 256;
+
+/// The cold tier of a node.
+pub struct ColdTier {
+    store: Store,
+    jobs: Arc<Jobs>,
+    requests: SyncSender<Request>,
+    closing: Arc<AtomicBool>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl ColdTier {
+    pub(crate) fn start(
+        store: Store,
+        proposer: Arc<LocalProposer>,
+        published: Arc<Published>,
+        options: &EngineOptions,
+    ) -> Result<Self, Error> {
+        let (requests, received) = sync_channel(REQUESTS_MAX);
+        let (jobs, closing) = (Arc::<Jobs>::default(), Arc::<AtomicBool>::default());
+        let waker = requests.clone();
+        published.cold.listen(move || wake(&waker));
+        let tools = Tools::new(store.clone(), proposer, published, Arc::clone(&closing))?;
+        let worker = Worker::new(tools, Arc::clone(&jobs), options);
+        let thread = std::thread::Builder::new()
+            .name("kalam-cold".to_owned())
+            .spawn(move || worker.run(&received))
+            .map_err(Error::Thread)?;
+        Ok(Self {
+            store,
+            jobs,
+            requests,
+            closing,
+            thread: Mutex::new(Some(thread)),
+        })
+    }
+
+    #[must_use]
+    pub fn jobs(&self) -> &Arc<Jobs> {
+        &self.jobs
+    }
+
+    /// Starts a job over all slices of the tables. `parameters` are shown with it.
+    pub fn order(
+        &self,
+        order: Order,
+        tables: Vec<TableNumber>,
+        parameters: serde_json::Value,
+    ) -> Result<Job, Error> {
+        self.jobs.check_room()?;
+        let job = self.jobs.add(order.kind(), parameters)?;
+        let theirs = job.clone();
+        self.send(Box::new(move |worker| worker.begin(theirs, order, &tables)))
+            .inspect_err(|error| job.fail(error))?;
+        Ok(job)
+    }
+
+    /// Finds out whether this server can write, read, list and remove files there.
+    pub async fn probe(&self, storage: String) -> Result<Probe, Error> {
+        self.ask(move |worker| {
+            let probe = storage_admin::probe(&mut worker.tools, &storage)?;
+            if probe.error.is_none() {
+                worker.retry_now();
+            }
+            Ok(probe)
+        })
+        .await
+    }
+
+    /// Records that this data directory owns a new storage, so that no copy takes the lease before the first flush.
+    pub(crate) async fn own_storage(&self, storage: String) -> Result<(), Error> {
+        let store = self.store.clone();
+        let owned = tokio::task::spawn_blocking(move || owner::take(&store, &storage));
+        Ok(owned.await.map_err(|_| Error::ShuttingDown)??)
+    }
+
+    /// Makes this server the one that writes there, whoever did before.
+    pub async fn take_lease(&self, storage: String) -> Result<(), Error> {
+        self.ask(move |worker| {
+            worker
+                .tools
+                .take_lease(&storage)
+                .map(|()| worker.retry_now())
+        })
+        .await
+    }
+
+    /// Drops a storage that nothing names. Gives the reason if files had to be left in it.
+    pub async fn drop_storage(&self, storage: String) -> Result<Option<Error>, Error> {
+        self.ask(move |worker| storage_admin::remove(&mut worker.tools, &storage))
+            .await
+    }
+
+    /// Deletes the rows of a file that is damaged or missing, and says how many they were.
+    pub async fn discard(&self, storage: String, path: String) -> Result<u64, Error> {
+        self.ask(move |worker| storage_admin::discard(&mut worker.tools, storage, &path))
+            .await
+    }
+
+    /// Ends the jobs and joins the thread.
+    pub(crate) fn close(&self) {
+        let Some(thread) = self.thread.lock().take() else {
+            return;
+        };
+        self.closing.store(true, Ordering::Release);
+        if let Ok(files) = self.store.files() {
+            files.close();
+        }
+        wake(&self.requests);
+        if thread.join().is_err() {
+            tracing::error!("the thread of the cold tier panicked");
+        }
+        self.jobs.fail_unfinished(&Error::ShuttingDown);
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Worker) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (answer, answered) = oneshot::channel();
+        self.send(Box::new(move |worker| {
+            drop(answer.send(worker::guarded(|| work(worker))))
+        }))?;
+        answered.await.map_err(|_| Error::ShuttingDown)?
+    }
+
+    fn send(&self, request: Request) -> Result<(), Error> {
+        self.requests
+            .try_send(request)
+            .map_err(|error| match error {
+                TrySendError::Full(_) => Error::TooManyJobs,
+                TrySendError::Disconnected(_) => Error::ShuttingDown,
+            })
+    }
+}
+
+/// If the queue is full, the thread is awake.
+fn wake(requests: &SyncSender<Request>) {
+    let _ = requests.try_send(Box::new(|_| ()));
+}

@@ -1,0 +1,268 @@
+//! Which slices their table's FLUSH_POLICY makes due.
+//!
+//! Commits say which slices grew. What they cannot say, after a start or a new policy, one sweep over the table finds. An
+//! idle user with few rows has no entry here, no timer and no file.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+use kalam_model::{FlushPolicy, Scope, SeqId, SeqRange, TableNumber, Timestamp};
+use kalam_store::cold::{self, HotRows};
+use kalam_store::list_slices::{Census, Having};
+use kalam_store::{Error, Slice, Snapshot};
+
+use super::segment_plan::SEGMENT_ROWS_MAX;
+use crate::apply::SliceName;
+use crate::catalog::Catalog;
+use crate::node_state::SLICES_MAX;
+
+/// Age alone moves no smaller slice of a user: it takes less disk in RocksDB than as a folder with two files.
+const AGED_ROWS_MIN: u64 = 1_000;
+
+/// Fewer rows are counted anew when their slice grows, instead of being remembered.
+const REMEMBERED_ROWS_MIN: u64 = 32;
+
+/// When a slice with these hot rows is due, in milliseconds since 1970; `None` if only more rows can make it so.
+fn due_ms(policy: FlushPolicy, scope: &Scope, rows: u64, oldest: SeqId) -> Option<u64> {
+    if policy.rows.is_some_and(|wanted| rows >= wanted) {
+        return Some(0);
+    }
+    let seconds = policy
+        .interval_s
+        .filter(|_| *scope == Scope::Shared || rows >= AGED_ROWS_MIN)?;
+    Some(
+        oldest
+            .unix_ms()
+            .saturating_add(seconds.saturating_mul(1_000)),
+    )
+}
+
+/// Counting further changes nothing about when a slice is due.
+fn rows_that_matter(policy: FlushPolicy) -> u64 {
+    policy.rows.unwrap_or(0).max(AGED_ROWS_MIN)
+}
+
+/// The hot rows of a slice: no more than these, and none older.
+#[derive(Clone, Copy)]
+struct Known {
+    rows: u64,
+    oldest: SeqId,
+}
+
+#[derive(Default)]
+pub(super) struct Due {
+    policies: BTreeMap<TableNumber, FlushPolicy>,
+    known: HashMap<SliceName, Known>,
+    /// When to look at a slice again, in milliseconds since 1970. Never later than it is due.
+    timers: BTreeSet<(u64, SliceName)>,
+    /// Tables with slices that are or will be due and have no timer, and when to sweep them.
+    later_sweeps: BTreeMap<TableNumber, u64>,
+    sweeps: VecDeque<Census>,
+}
+
+impl Due {
+    /// Sweeps each table whose policy is new.
+    pub fn follow(&mut self, catalog: &Catalog) {
+        let policies = catalog
+            .tables()
+            .filter_map(|table| Some((table.def.number, table.def.options.flush_policy?)));
+        let before = std::mem::replace(&mut self.policies, policies.collect());
+        for (table, policy) in self.policies.clone() {
+            if before.get(&table) != Some(&policy) {
+                self.sweep(table);
+            }
+        }
+    }
+
+    /// One that is under way has missed what this one is for.
+    pub fn sweep(&mut self, table: TableNumber) {
+        self.known.retain(|slice, _| slice.0 != table);
+        let is_waiting = self
+            .sweeps
+            .iter()
+            .skip(1)
+            .any(|sweep| sweep.table() == table);
+        if !is_waiting {
+            self.sweeps.push_back(Census::new(table, Having::HotRows));
+        }
+    }
+
+    pub fn sweep_at(&mut self, table: TableNumber, at_ms: u64) {
+        let sweep_ms = self.later_sweeps.entry(table).or_insert(at_ms);
+        *sweep_ms = at_ms.min(*sweep_ms);
+    }
+
+    pub fn is_sweeping(&self) -> bool {
+        !self.sweeps.is_empty()
+    }
+
+    /// Sets the timers of the next slices of a sweep.
+    pub fn sweep_on(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
+        let Some(sweep) = self.sweeps.front_mut() else {
+            return Ok(());
+        };
+        let table = sweep.table();
+        let page = match self.policies.get(&table) {
+            Some(policy) => sweep.count_page(snapshot, rows_that_matter(*policy))?,
+            None => Vec::new(),
+        };
+        if page.is_empty() {
+            tracing::debug!(
+                table = table.0,
+                "all slices of a table were looked at for their flush policy"
+            );
+            self.sweeps.pop_front();
+        }
+        for found in page {
+            self.set_timer(
+                (table, found.scope),
+                Known {
+                    rows: found.count,
+                    oldest: found.first,
+                },
+            );
+        }
+        Ok(())
+    }
+
+    pub fn grew(&mut self, slice: SliceName, rows: u64) {
+        match self.known.get_mut(&slice) {
+            Some(known) => {
+                known.rows += rows;
+                let known = *known;
+                self.set_timer(slice, known);
+            }
+            None => self.look_at(0, slice),
+        }
+    }
+
+    /// Frees the memory of slices that may have gone idle.
+    pub fn forget_counts(&mut self) {
+        self.known = HashMap::new();
+    }
+
+    pub fn next_ms(&self) -> Option<u64> {
+        self.timers
+            .first()
+            .map(|(at_ms, _)| *at_ms)
+            .into_iter()
+            .chain(self.later_sweeps.values().copied())
+            .min()
+    }
+
+    /// A slice that may be due.
+    pub fn take_candidate(&mut self, now: Timestamp) -> Option<SliceName> {
+        for (table, _) in Vec::from_iter(
+            self.later_sweeps
+                .extract_if(.., |_, at_ms| *at_ms <= now.unix_ms()),
+        ) {
+            self.sweep(table);
+        }
+        self.timers
+            .first()
+            .filter(|(at_ms, _)| *at_ms <= now.unix_ms())?;
+        self.timers.pop_first().map(|(_, slice)| slice)
+    }
+
+    /// Up to which seq the slice's rows leave, if it is due: all but the newest tenth, so that the newest page stays hot.
+    pub fn judge(
+        &mut self,
+        snapshot: &Snapshot,
+        name: &SliceName,
+        now: Timestamp,
+    ) -> Result<Option<SeqId>, Error> {
+        self.known.remove(name);
+        let Some(&policy) = self.policies.get(&name.0) else {
+            return Ok(None);
+        };
+        let slice = Slice::new(name.0, &name.1);
+        let seqs = cold::hot_part(
+            SeqRange::ALL,
+            &cold::segments(snapshot, &slice, SeqRange::ALL)?,
+        );
+        let first = |rows| cold::hot_rows(snapshot, &slice, seqs, |hot: &HotRows| hot.rows >= rows);
+        let Some(hot) = first(rows_that_matter(policy).max(SEGMENT_ROWS_MAX))? else {
+            return Ok(None);
+        };
+        let known = Known {
+            rows: hot.rows,
+            oldest: hot.seqs.first,
+        };
+        if due_ms(policy, &name.1, known.rows, known.oldest)
+            .is_none_or(|at_ms| at_ms > now.unix_ms())
+        {
+            self.remember(name, known);
+            return Ok(None);
+        }
+        // In a SHARED table, old rows among the newest tenth would make it due again at once.
+        let seconds = policy.interval_s.filter(|_| name.1 == Scope::Shared);
+        let aged = seconds.map(|seconds| {
+            SeqId::at_time(now.unix_ms().saturating_sub(seconds.saturating_mul(1_000)) + 1)
+        });
+        Ok(first(hot.rows - hot.rows / 10)?
+            .map(|leaving| leaving.seqs.last)
+            .max(aged))
+    }
+
+    fn remember(&mut self, slice: &SliceName, known: Known) {
+        if self.known.len() >= SLICES_MAX {
+            self.forget_counts();
+        }
+        if known.rows >= REMEMBERED_ROWS_MIN {
+            self.known.insert(slice.clone(), known);
+        }
+        self.set_timer(slice.clone(), known);
+    }
+
+    fn set_timer(&mut self, slice: SliceName, known: Known) {
+        if let Some(at_ms) = self
+            .policies
+            .get(&slice.0)
+            .and_then(|policy| due_ms(*policy, &slice.1, known.rows, known.oldest))
+        {
+            self.look_at(at_ms, slice);
+        }
+    }
+
+    /// Of too many timers the latest gives way to a sweep.
+    fn look_at(&mut self, at_ms: u64, slice: SliceName) {
+        self.timers.insert((at_ms, slice));
+        if self.timers.len() > SLICES_MAX
+            && let Some((latest_ms, (table, _))) = self.timers.pop_last()
+        {
+            self.sweep_at(table, latest_ms);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kalam_model::UserId;
+
+    use super::*;
+
+    #[test]
+    fn age_alone_moves_no_small_slice_of_a_user() {
+        const WRITTEN_MS: u64 = 1_800_000_000_000;
+        let user = Scope::User(UserId::new("ann").unwrap());
+        let due = |policy: &str, scope, rows| {
+            due_ms(
+                policy.parse().unwrap(),
+                scope,
+                rows,
+                SeqId::at_time(WRITTEN_MS),
+            )
+        };
+        assert_eq!(due("rows:10", &user, 9), None);
+        assert_eq!(due("rows:10,interval:60", &user, 10), Some(0));
+        assert_eq!(due("interval:60", &user, 999), None);
+        assert_eq!(due("interval:60", &user, 1_000), Some(WRITTEN_MS + 60_000));
+        assert_eq!(
+            due("interval:60", &Scope::Shared, 1),
+            Some(WRITTEN_MS + 60_000)
+        );
+        assert_eq!(
+            due("interval:18446744073709551615", &Scope::Shared, 1),
+            Some(u64::MAX)
+        );
+    }
+}

@@ -1,0 +1,187 @@
+//! What every part of the thread works with: the database, the way to the writer, and the storages that it may change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kalam_model::{TableOptions, Timestamp};
+use kalam_segment::lease::{self, Claim, Renewal};
+use kalam_segment::{Storage, wait};
+use kalam_store::cold::{self, owner};
+use kalam_store::{Snapshot, Store, Sync, meta};
+
+use crate::error::Error;
+use crate::node_state::Published;
+use crate::propose::LocalProposer;
+
+/// After a refusal the storage is not asked again for so long: each slice of a job would.
+const REFUSAL_MS: u64 = 1_000;
+
+pub(super) struct Tools {
+    pub store: Store,
+    pub proposer: Arc<LocalProposer>,
+    pub published: Arc<Published>,
+    closing: Arc<AtomicBool>,
+    /// This run, in leases.
+    holder: u64,
+    /// By the wall clock, which goes on while the machine sleeps.
+    leases: BTreeMap<String, (Timestamp, Lease)>,
+}
+
+#[derive(Clone)]
+enum Lease {
+    Held,
+    Refused(&'static str),
+    /// The storage failed for this cause. An error such as a 403 does not pause a bucket.
+    Unavailable(String),
+}
+
+impl Tools {
+    pub fn new(
+        store: Store,
+        proposer: Arc<LocalProposer>,
+        published: Arc<Published>,
+        closing: Arc<AtomicBool>,
+    ) -> Result<Self, Error> {
+        owner::take_unowned(&store)?;
+        Ok(Self {
+            store,
+            proposer,
+            published,
+            closing,
+            holder: lease::draw()?,
+            leases: BTreeMap::new(),
+        })
+    }
+
+    pub fn check_open(&self) -> Result<(), Error> {
+        if self.closing.load(Ordering::Acquire) {
+            Err(Error::ShuttingDown)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A state that no crash takes back. Files may follow only such a one.
+    pub fn durable_snapshot(&self) -> Result<Snapshot, Error> {
+        let snapshot = self.store.snapshot();
+        self.proposer.sync(&self.store)?;
+        Ok(snapshot)
+    }
+
+    pub fn storage(&self, id: &str) -> Result<Arc<Storage>, Error> {
+        Ok(cold::storage(&self.store.snapshot(), id)?)
+    }
+
+    /// The storage, if this server has its lease. That of `local` is the lock on the data folder.
+    pub fn writable(&mut self, id: &str) -> Result<Arc<Storage>, Error> {
+        let (storage, now) = (self.storage(id)?, Timestamp::now());
+        storage.check_ready()?;
+        let is_within = |since: Timestamp, ms| (since..since.plus_ms(ms)).contains(&now);
+        // A disk may have been unmounted since; files would then go into the folder beneath it.
+        let is_mounted =
+            || storage.is_bucket() || matches!(wait(storage.get(lease::FILE)), Ok(Some(_)));
+        match self.leases.get(id).cloned() {
+            _ if id == TableOptions::LOCAL_STORAGE => {}
+            Some((since, Lease::Held)) if is_within(since, lease::RENEWAL_MS) && is_mounted() => {}
+            Some((since, Lease::Refused(reason))) if is_within(since, REFUSAL_MS) => {
+                return Err(kalam_segment::Error::NoLease {
+                    storage: id.to_owned(),
+                    reason,
+                }
+                .into());
+            }
+            Some((since, Lease::Unavailable(cause))) if is_within(since, REFUSAL_MS) => {
+                return Err(kalam_segment::Error::Unavailable {
+                    storage: id.to_owned(),
+                    path: lease::FILE.to_owned(),
+                    cause,
+                }
+                .into());
+            }
+            _ => self.renew(id, self.claim(id)?, lease::LIFE_MS)?,
+        }
+        Ok(storage)
+    }
+
+    pub fn take_lease(&mut self, id: &str) -> Result<(), Error> {
+        self.storage(id)?.forget_failures();
+        self.renew(id, Claim::Ordered, lease::LIFE_MS)?;
+        Ok(owner::take(&self.store, id)?)
+    }
+
+    /// The next use asks the storage again.
+    pub fn forget_lease(&mut self, id: &str) {
+        self.leases.remove(id);
+    }
+
+    /// Keeps the lease of each storage that this database has written to, so that no copy of it gets one.
+    pub fn keep_leases(&mut self) -> Result<(), Error> {
+        for def in meta::STORAGES.all(&self.store.snapshot())? {
+            if let Claim::Known(Some(_)) = self.claim(&def.id)?
+                && let Err(error) = self.writable(&def.id)
+            {
+                tracing::warn!(
+                    error = error.for_administrators(),
+                    "a lease was not renewed"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// So that the next start need not wait for them to run out.
+    pub fn give_leases_back(&mut self) {
+        for (id, (_, lease)) in std::mem::take(&mut self.leases) {
+            if matches!(lease, Lease::Held | Lease::Unavailable(_))
+                && let Err(error) = self.claim(&id).and_then(|claim| self.renew(&id, claim, 0))
+            {
+                tracing::warn!(
+                    error = error.for_administrators(),
+                    "a lease was not given back"
+                );
+            }
+        }
+    }
+
+    fn claim(&self, id: &str) -> Result<Claim, Error> {
+        if owner::is_copy(&self.store, id)? {
+            return Ok(Claim::Copied);
+        }
+        Ok(Claim::Known(meta::LEASES.get(&self.store.snapshot(), id)?))
+    }
+
+    fn renew(&mut self, id: &str, claim: Claim, life_ms: u64) -> Result<(), Error> {
+        let (storage, now) = (self.storage(id)?, Timestamp::now());
+        let renewal = wait(Renewal::ask(&storage, self.holder, claim, now))
+            .inspect_err(|error| self.note_failure(id, now, error))?;
+        let numbers = renewal.numbers;
+        self.keep_numbers(id, numbers)?;
+        wait(renewal.write(&storage, now.plus_ms(life_ms)))
+            .inspect_err(|error| self.note_failure(id, now, error))?;
+        self.keep_numbers(
+            id,
+            lease::Numbers {
+                seen: Some(numbers.next),
+                ..numbers
+            },
+        )?;
+        self.leases.insert(id.to_owned(), (now, Lease::Held));
+        Ok(())
+    }
+
+    fn note_failure(&mut self, id: &str, now: Timestamp, error: &kalam_segment::Error) {
+        let lease = match error {
+            kalam_segment::Error::NoLease { reason, .. } => Lease::Refused(reason),
+            kalam_segment::Error::Unavailable { cause, .. } => Lease::Unavailable(cause.clone()),
+            _ => return,
+        };
+        self.leases.insert(id.to_owned(), (now, lease));
+    }
+
+    fn keep_numbers(&self, id: &str, numbers: lease::Numbers) -> Result<(), Error> {
+        let mut batch = self.store.batch();
+        meta::LEASES.put(&mut batch, id, &numbers);
+        Ok(batch.commit(Sync::Yes)?)
+    }
+}

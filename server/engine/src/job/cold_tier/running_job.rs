@@ -1,0 +1,323 @@
+//! A job under way: the slices that it has still to do, and those that wait for their storage.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use kalam_model::{ErrorCode, Scope, SeqId, TableNumber, Timestamp};
+use kalam_segment::names;
+use kalam_store::Snapshot;
+use kalam_store::list_slices::{Census, Having};
+
+use super::segment_plan::Goal;
+use crate::error::Error;
+use crate::job::registry::{Job, JobKind, JobStatus};
+
+/// Pauses between tries double from the first to the last.
+const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// A job that finds more damaged files ends.
+const DAMAGED_MAX: usize = 10_000;
+
+/// What a statement asks for.
+#[derive(Clone, Debug)]
+pub enum Order {
+    Flush,
+    Compact,
+    /// Reads every file of the storage.
+    Check {
+        storage: String,
+    },
+}
+
+impl Order {
+    pub(super) fn kind(&self) -> JobKind {
+        match self {
+            Self::Flush => JobKind::Flush,
+            Self::Compact => JobKind::Compact,
+            Self::Check { .. } => JobKind::Check,
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) enum Aim {
+    Reach(Goal),
+    /// Of the segments after a seq.
+    Verify {
+        storage: String,
+        after: SeqId,
+    },
+}
+
+/// One slice of a job.
+pub(super) struct Task {
+    pub table: TableNumber,
+    pub scope: Scope,
+    pub aim: Aim,
+    /// Rows that have left RocksDB.
+    pub flushed_rows: u64,
+    /// Commands that were rejected.
+    pub rejections: u32,
+}
+
+impl Task {
+    pub fn new(table: TableNumber, scope: Scope, aim: Aim) -> Self {
+        Self {
+            table,
+            scope,
+            aim,
+            flushed_rows: 0,
+            rejections: 0,
+        }
+    }
+}
+
+/// Where a job's slices come from.
+enum Source {
+    /// All of some tables.
+    Ordered {
+        aim: Aim,
+        walks: VecDeque<Census>,
+        walks_at_first: usize,
+    },
+    /// Those of one table that became due; these are not done yet.
+    Due {
+        table: TableNumber,
+        scopes: HashSet<Scope>,
+        added: usize,
+    },
+}
+
+pub(super) struct Run {
+    pub job: Job,
+    pub queue: VecDeque<Task>,
+    source: Source,
+    postponed: Vec<Task>,
+    retry_at: Instant,
+    pause: Duration,
+}
+
+impl Run {
+    pub fn ordered(job: Job, order: Order, tables: &[TableNumber], until: SeqId) -> Self {
+        let (aim, having): (_, &[Having]) = match order {
+            Order::Flush => (
+                Aim::Reach(Goal::Export { until }),
+                &[Having::HotRows, Having::Segments],
+            ),
+            Order::Compact => (Aim::Reach(Goal::Compact { until }), &[Having::Segments]),
+            Order::Check { storage } => (
+                Aim::Verify {
+                    storage,
+                    after: SeqId::ZERO,
+                },
+                &[Having::Segments],
+            ),
+        };
+        let walks: VecDeque<_> = tables
+            .iter()
+            .flat_map(|table| having.iter().map(|having| Census::new(*table, *having)))
+            .collect();
+        Self::new(
+            job,
+            Source::Ordered {
+                aim,
+                walks_at_first: walks.len(),
+                walks,
+            },
+        )
+    }
+
+    pub fn of_due(job: Job, table: TableNumber) -> Self {
+        Self::new(
+            job,
+            Source::Due {
+                table,
+                scopes: HashSet::new(),
+                added: 0,
+            },
+        )
+    }
+
+    fn new(job: Job, source: Source) -> Self {
+        Self {
+            job,
+            queue: VecDeque::new(),
+            source,
+            postponed: Vec::new(),
+            retry_at: Instant::now(),
+            pause: PAUSE_FIRST,
+        }
+    }
+
+    pub fn is_ordered(&self) -> bool {
+        matches!(self.source, Source::Ordered { .. })
+    }
+
+    pub fn takes_due(&self, kind: JobKind, of: TableNumber) -> bool {
+        matches!(self.source, Source::Due { table, .. } if table == of)
+            && self
+                .job
+                .read(|info| info.kind == kind && info.finished_at.is_none())
+    }
+
+    pub fn has_due(&self, scope: &Scope) -> bool {
+        matches!(&self.source, Source::Due { scopes, .. } if scopes.contains(scope))
+    }
+
+    /// The table whose due slices it has not all done.
+    pub fn table_left_due(&self) -> Option<TableNumber> {
+        match &self.source {
+            Source::Due { table, scopes, .. } if !scopes.is_empty() => Some(*table),
+            _ => None,
+        }
+    }
+
+    pub fn add_due(&mut self, scope: Scope, goal: Goal) {
+        if let Source::Due {
+            table,
+            scopes,
+            added,
+        } = &mut self.source
+            && scopes.insert(scope.clone())
+        {
+            *added += 1;
+            self.queue
+                .push_back(Task::new(*table, scope, Aim::Reach(goal)));
+        }
+    }
+
+    /// When it has something to do.
+    pub fn due_at(&self, now: Instant) -> Instant {
+        if self.has_only_postponed() && !self.postponed.is_empty() {
+            self.retry_at
+        } else {
+            now
+        }
+    }
+
+    pub fn retry_now(&mut self) {
+        self.retry_at = Instant::now();
+    }
+
+    /// Before a round: finds the next slices, or takes those again that have waited long enough.
+    pub fn fill_queue(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
+        if self.has_only_postponed() || !self.is_ordered() {
+            self.take_postponed();
+        }
+        if let Source::Ordered { aim, walks, .. } = &mut self.source {
+            while self.queue.is_empty()
+                && let Some(walk) = walks.front_mut()
+            {
+                let (page, table) = (walk.next_page(snapshot)?, walk.table());
+                if page.is_empty() {
+                    walks.pop_front();
+                }
+                self.queue.extend(
+                    page.into_iter()
+                        .map(|found| Task::new(table, found.scope, aim.clone())),
+                );
+            }
+        }
+        self.job.update(|info| {
+            info.status = JobStatus::Running;
+            info.started_at.get_or_insert_with(Timestamp::now);
+        });
+        Ok(())
+    }
+
+    fn take_postponed(&mut self) {
+        if !self.postponed.is_empty() && self.retry_at <= Instant::now() {
+            self.queue.extend(self.postponed.drain(..));
+            self.pause = (self.pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    pub fn finish(&mut self, task: &Task) {
+        if let Source::Due { scopes, .. } = &mut self.source {
+            scopes.remove(&task.scope);
+        }
+    }
+
+    /// A slice goes on without a damaged file, and waits for a storage. Anything else ends the job.
+    pub fn set_back(&mut self, task: Task, error: Error) -> Result<(), Error> {
+        let lost = error.of_files().and_then(kalam_segment::Error::lost_file);
+        if let Some((path, name)) = lost.zip(lost.and_then(names::segment_of)) {
+            if self.job.read(|info| info.damaged.len()) == DAMAGED_MAX {
+                return Err(error);
+            }
+            tracing::error!(%error, "a segment cannot be read");
+            self.job.update(|info| {
+                drop(
+                    info.damaged
+                        .insert(name, (path.to_owned(), error.to_string())),
+                )
+            });
+            self.queue.push_back(task);
+            return Ok(());
+        }
+        if error.of_files().is_none()
+            || !matches!(
+                error.code(),
+                ErrorCode::StorageUnavailable | ErrorCode::DiskFull
+            )
+        {
+            return Err(error);
+        }
+        if self.postponed.is_empty() {
+            tracing::warn!(
+                error = error.for_administrators(),
+                "a job waits for its storage"
+            );
+            self.retry_at = Instant::now() + self.pause;
+            self.job
+                .update(|info| info.error = Some((error.code(), error.for_administrators())));
+        }
+        self.postponed.push(task);
+        Ok(())
+    }
+
+    /// After a round: tells how the job stands.
+    pub fn report(&self) {
+        if !self.has_only_postponed() {
+            self.job.update(|info| info.progress = self.progress());
+        } else if !self.postponed.is_empty() {
+            self.job.update(|info| info.status = JobStatus::Retrying);
+        } else {
+            // Damage is what a check is for; it keeps the others from their goal.
+            let damage = self.job.read(|info| {
+                info.damaged
+                    .values()
+                    .next()
+                    .filter(|_| info.kind != JobKind::Check)
+                    .cloned()
+            });
+            match damage {
+                Some((_, finding)) => self
+                    .job
+                    .end(JobStatus::Failed, Some((ErrorCode::DataCorrupt, finding))),
+                None => self.job.end(JobStatus::Completed, None),
+            };
+        }
+    }
+
+    fn has_only_postponed(&self) -> bool {
+        self.queue.is_empty()
+            && !matches!(&self.source, Source::Ordered { walks, .. } if !walks.is_empty())
+    }
+
+    fn progress(&self) -> f64 {
+        let (left, all) = match &self.source {
+            Source::Ordered {
+                walks,
+                walks_at_first,
+                ..
+            } => (
+                walks.len() as f64 - walks.front().map_or(0.0, Census::progress),
+                *walks_at_first,
+            ),
+            Source::Due { scopes, added, .. } => (scopes.len() as f64, *added),
+        };
+        1.0 - left / all.max(1) as f64
+    }
+}

@@ -1,0 +1,422 @@
+//! The loop of the thread: what is done when. Each step does a little of everything that is due.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+use kalam_model::{GroupId, Segment, SeqId, TableNumber, Timestamp};
+use kalam_store::cold::directories;
+use kalam_store::list_slices::{Census, Having};
+use kalam_store::{Reader as _, meta};
+use serde_json::json;
+
+use super::file_maintenance::{self, Buckets, Pass};
+use super::flush_policy::Due;
+use super::handles::Tools;
+use super::running_job::{Aim, Order, Run};
+use super::segment_plan::{Goal, Subject};
+use super::write_segments;
+use crate::apply::SliceName;
+use crate::error::Error;
+use crate::job::registry::{Job, JobKind, Jobs, table_job_parameters};
+use crate::options::EngineOptions;
+
+/// How long news of commits gather.
+const TICK: Duration = Duration::from_millis(400);
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// After a failure of the database itself, which will not pass soon.
+const REST_AFTER_FAILURE: Duration = Duration::from_secs(10);
+
+/// After a pass over files comes a pause so many times as long: a manifest with many dead rows is not written without end.
+const PAUSE_PER_PASS: u32 = 4;
+
+/// Slices that are judged in one step.
+const CANDIDATES_AT_ONCE: usize = 256;
+
+/// While jobs have so many slices before them, no more are looked for.
+const QUEUED_MAX: usize = 4_096;
+
+/// What the last manifests get when the server stops.
+const CLOSING_TIME: Duration = Duration::from_secs(1);
+
+pub(super) type Request = Box<dyn FnOnce(&mut Worker) + Send>;
+
+/// A defect ends one job, not the thread.
+pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(Error::JobPanicked))
+}
+
+pub(super) struct Worker {
+    pub tools: Tools,
+    jobs: Arc<Jobs>,
+    keep_replaced_ms: u64,
+    runs: VecDeque<Run>,
+    due: Due,
+    /// The catalog whose policies `due` has.
+    catalog_version: u64,
+    /// Tables that are searched for segments which keep dead rows for too long.
+    cleaning: Vec<Census>,
+    /// Segments that jobs could not read in this hour.
+    damaged: BTreeSet<SeqId>,
+    /// The pass over files that is under way, with the time that it has taken; and the one that is wanted next.
+    pass: Option<(Pass, Duration)>,
+    next_pass: Option<Buckets>,
+    not_before: Schedule,
+}
+
+struct Schedule {
+    upkeep: Instant,
+    news: Instant,
+    sweep: Instant,
+    pass: Instant,
+    minute: Instant,
+    hour: Instant,
+}
+
+impl Worker {
+    pub fn new(tools: Tools, jobs: Arc<Jobs>, options: &EngineOptions) -> Self {
+        let now = Instant::now();
+        // The catalog is the first news.
+        tools.published.cold.tell(Vec::new(), false);
+        Self {
+            tools,
+            jobs,
+            keep_replaced_ms: u64::from(options.keep_replaced_hours) * 1_000 * HOUR.as_secs(),
+            runs: VecDeque::new(),
+            due: Due::default(),
+            catalog_version: 0,
+            cleaning: Vec::new(),
+            damaged: BTreeSet::new(),
+            pass: None,
+            next_pass: None,
+            not_before: Schedule {
+                upkeep: now,
+                news: now + TICK,
+                sweep: now,
+                pass: now,
+                minute: now,
+                hour: now + MINUTE,
+            },
+        }
+    }
+
+    pub fn run(mut self, requests: &Receiver<Request>) {
+        while self.tools.check_open().is_ok() {
+            if self.not_before.upkeep <= Instant::now()
+                && let Err(error) = guarded(|| self.keep_up())
+            {
+                tracing::warn!(%error, "the cold tier was not kept up; it is tried again");
+                self.not_before.upkeep = Instant::now() + REST_AFTER_FAILURE;
+            }
+            self.run_one_round();
+            let pause = self.next_step().saturating_duration_since(Instant::now());
+            if self.tools.check_open().is_ok()
+                && let Ok(request) = requests.recv_timeout(pause)
+            {
+                request(&mut self);
+            }
+        }
+        self.write_last_manifests();
+        self.tools.give_leases_back();
+    }
+
+    pub fn begin(&mut self, job: Job, order: Order, tables: &[TableNumber]) {
+        match self.last_seq() {
+            Ok(until) => self.runs.push_back(Run::ordered(job, order, tables, until)),
+            Err(error) => job.fail(&error),
+        }
+    }
+
+    /// A storage works again.
+    pub fn retry_now(&mut self) {
+        self.runs.iter_mut().for_each(Run::retry_now);
+        self.next_pass = Some(Buckets::Included);
+    }
+
+    fn next_step(&self) -> Instant {
+        let (now, not_before) = (Instant::now(), &self.not_before);
+        let timer = |at_ms: u64| {
+            now + Duration::from_millis(at_ms.saturating_sub(Timestamp::now().unix_ms()))
+                .min(MINUTE)
+        };
+        let upkeep = [
+            self.tools
+                .published
+                .cold
+                .is_unread()
+                .then_some(not_before.news),
+            self.due.next_ms().map(timer),
+            (self.due.is_sweeping() || !self.cleaning.is_empty()).then_some(not_before.sweep),
+            self.pass.as_ref().map(|_| now),
+            self.next_pass.map(|_| not_before.pass),
+        ];
+        let upkeep = upkeep
+            .into_iter()
+            .flatten()
+            .fold(not_before.minute, Instant::min)
+            .max(not_before.upkeep);
+        self.runs
+            .iter()
+            .map(|run| run.due_at(now))
+            .fold(upkeep, Instant::min)
+    }
+
+    /// Jobs take turns.
+    fn run_one_round(&mut self) {
+        self.forget_ended_runs();
+        let now = Instant::now();
+        let Some(mut run) = self
+            .runs
+            .iter()
+            .position(|run| run.due_at(now) <= now)
+            .and_then(|index| self.runs.remove(index))
+        else {
+            return;
+        };
+        let round = || {
+            let may_run = file_maintenance::clear_dropped_tables(&mut self.tools)?;
+            may_run
+                .then(|| write_segments::run(&mut self.tools, &mut run))
+                .transpose()
+        };
+        match guarded(round) {
+            Ok(None) => {}
+            Ok(Some(finished)) => {
+                // It may have become due again meanwhile, and needs a new timer.
+                let moved = finished
+                    .into_iter()
+                    .filter(|task| matches!(task.aim, Aim::Reach(Goal::Move { .. })));
+                let moved: Vec<_> = moved.map(|task| ((task.table, task.scope), 0)).collect();
+                if !moved.is_empty() {
+                    self.tools.published.cold.tell(moved, false);
+                }
+                run.report();
+            }
+            Err(error @ (Error::JobEnded(_) | Error::ShuttingDown)) => run.job.fail(&error),
+            Err(error) => {
+                tracing::error!(error = error.for_administrators(), "a job failed");
+                run.job.fail(&error);
+            }
+        }
+        self.runs.push_back(run);
+        self.forget_ended_runs();
+    }
+
+    fn forget_ended_runs(&mut self) {
+        self.runs.retain(|run| {
+            if !run.job.has_ended() {
+                return true;
+            }
+            run.job
+                .read(|info| self.damaged.extend(info.damaged.keys()));
+            if let Some(table) = run.table_left_due() {
+                self.due
+                    .sweep_at(table, Timestamp::now().unix_ms() + 1_000 * MINUTE.as_secs());
+            }
+            false
+        });
+    }
+
+    /// All that no statement has asked for.
+    fn keep_up(&mut self) -> Result<(), Error> {
+        let now = Instant::now();
+        if self.not_before.minute <= now {
+            self.each_minute()?;
+        }
+        if self.not_before.news <= now && self.tools.published.cold.is_unread() {
+            self.read_news();
+        }
+        if self.runs.iter().map(|run| run.queue.len()).sum::<usize>() < QUEUED_MAX {
+            self.sweep()?;
+            self.start_due()?;
+        }
+        self.work_on_files()
+    }
+
+    fn each_minute(&mut self) -> Result<(), Error> {
+        let has_files = self.tools.store.snapshot().may_have_segments();
+        if has_files {
+            write_segments::abandon_all(&self.tools)?;
+            self.tools.keep_leases()?;
+            self.next_pass = Some(Buckets::Included);
+        }
+        let now = Instant::now();
+        self.not_before.minute = now + MINUTE;
+        if self.not_before.hour <= now {
+            self.not_before.hour = now + HOUR;
+            self.due.forget_counts();
+            self.damaged.clear();
+            if has_files && self.cleaning.is_empty() {
+                let catalog = self.tools.published.catalog();
+                self.cleaning.extend(
+                    catalog
+                        .tables()
+                        .map(|table| Census::new(table.def.number, Having::DeadRows)),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn read_news(&mut self) {
+        self.not_before.news = Instant::now() + TICK;
+        let (news, catalog) = (
+            self.tools.published.cold.take(),
+            self.tools.published.catalog(),
+        );
+        if std::mem::replace(&mut self.catalog_version, catalog.version()) != catalog.version() {
+            self.due.follow(&catalog);
+        }
+        news.uncounted
+            .into_iter()
+            .for_each(|table| self.due.sweep(table));
+        news.grown
+            .into_iter()
+            .for_each(|(slice, rows)| self.due.grew(slice, rows));
+        if news.has_file_work {
+            self.next_pass.get_or_insert(Buckets::LeftOut);
+        }
+    }
+
+    /// Takes half of one processor at most.
+    fn sweep(&mut self) -> Result<(), Error> {
+        let began = Instant::now();
+        if began < self.not_before.sweep {
+            return Ok(());
+        }
+        if self.due.is_sweeping() {
+            self.due.sweep_on(&self.tools.store.snapshot())?;
+        } else if let Some(mut census) = self.cleaning.pop() {
+            let (page, table) = (
+                census.next_page(&self.tools.store.snapshot())?,
+                census.table(),
+            );
+            self.cleaning.extend((!page.is_empty()).then_some(census));
+            page.into_iter()
+                .try_for_each(|found| self.clean((table, found.scope)))?;
+        }
+        self.not_before.sweep = Instant::now() + began.elapsed();
+        Ok(())
+    }
+
+    fn start_due(&mut self) -> Result<(), Error> {
+        let now = Timestamp::now();
+        for _ in 0..CANDIDATES_AT_ONCE {
+            let Some(slice) = self
+                .due
+                .take_candidate(now)
+                .filter(|_| self.tools.check_open().is_ok())
+            else {
+                break;
+            };
+            let is_under_way = self
+                .runs
+                .iter()
+                .any(|run| run.takes_due(JobKind::Flush, slice.0) && run.has_due(&slice.1));
+            if !is_under_way
+                && let Some(until) = self.due.judge(&self.tools.store.snapshot(), &slice, now)?
+            {
+                self.add_due(JobKind::Flush, slice, Goal::Move { until })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the segments of a slice rewritten that keep too many dead rows, or keep them for too long.
+    fn clean(&mut self, slice: SliceName) -> Result<(), Error> {
+        let goal = Goal::Clean {
+            until: self.last_seq()?,
+            now: Timestamp::now(),
+        };
+        let (snapshot, catalog) = (self.tools.store.snapshot(), self.tools.published.catalog());
+        let Some(table) = catalog.table_by_number(slice.0) else {
+            return Ok(());
+        };
+        let folder = directories::choose(&snapshot, &table.def, &slice.1)?;
+        // Each failed try leaves work on the folder, which would lead here again.
+        let is_damaged = |segment: &Segment| self.damaged.contains(&segment.name);
+        if (Subject {
+            snapshot: &snapshot,
+            layouts: &table.layouts,
+            folder: &folder,
+            is_damaged: &is_damaged,
+        })
+        .plan(goal)?
+        .is_some()
+        {
+            self.add_due(JobKind::Compact, slice, goal)?;
+        }
+        Ok(())
+    }
+
+    /// The due slices of a table share a job.
+    fn add_due(
+        &mut self,
+        kind: JobKind,
+        (table, scope): SliceName,
+        goal: Goal,
+    ) -> Result<(), Error> {
+        if let Some(run) = self.runs.iter_mut().find(|run| run.takes_due(kind, table)) {
+            run.add_due(scope, goal);
+        } else if let Some(named) = self.tools.published.catalog().table_by_number(table) {
+            let job = self.jobs.add(
+                kind,
+                table_job_parameters(&named.def.id, json!({"automatic": true})),
+            )?;
+            let mut run = Run::of_due(job, table);
+            run.add_due(scope, goal);
+            self.runs.push_back(run);
+        }
+        Ok(())
+    }
+
+    fn work_on_files(&mut self) -> Result<(), Error> {
+        let began = Instant::now();
+        let wanted = &mut self.next_pass;
+        let begin = || {
+            wanted
+                .take_if(|_| self.not_before.pass <= began)
+                .map(|buckets| (Pass::new(buckets), Duration::ZERO))
+        };
+        let Some((mut pass, taken)) = self.pass.take().or_else(begin) else {
+            return Ok(());
+        };
+        pass.step(&mut self.tools, self.keep_replaced_ms)?
+            .into_iter()
+            .try_for_each(|slice| self.clean(slice))?;
+        let taken = taken + began.elapsed();
+        if !pass.is_done() {
+            self.pass = Some((pass, taken));
+            return Ok(());
+        }
+        self.not_before.pass = Instant::now() + (taken * PAUSE_PER_PASS).clamp(TICK, MINUTE);
+        if pass.has_met_readers {
+            self.next_pass.get_or_insert(Buckets::LeftOut);
+        }
+        Ok(())
+    }
+
+    /// What is left stays in the database for the next start.
+    fn write_last_manifests(&mut self) {
+        let (mut pass, deadline) = (Pass::new(Buckets::Included), Instant::now() + CLOSING_TIME);
+        while !pass.is_done()
+            && Instant::now() < deadline
+            && pass.step(&mut self.tools, self.keep_replaced_ms).is_ok()
+        {}
+        let left = meta::FILE_WORK.page(&self.tools.store.snapshot(), None, 1);
+        if left.is_ok_and(|left| !left.is_empty()) {
+            tracing::warn!("some manifests are behind the database until the next start");
+        }
+    }
+
+    fn last_seq(&self) -> Result<SeqId, Error> {
+        Ok(meta::LAST_SEQ
+            .get(&self.tools.store.snapshot(), &GroupId::LOCAL)?
+            .unwrap_or_default())
+    }
+}

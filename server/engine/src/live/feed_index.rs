@@ -1,0 +1,364 @@
+//! From a change to the feeds that it may concern: by table and scope, then by the value of a column that a feed's filter
+//! asks for, so that ten thousand subscriptions to `conversation_id = k` cost a change as much as one. Where policies name a user's
+//! rooms, those do the same for a feed without such a filter.
+
+mod by_membership;
+
+use std::borrow::Borrow;
+use std::collections::hash_map::{Entry, RandomState};
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, Hash, Hasher};
+use std::sync::{Arc, Weak};
+
+use kalam_link_core::Value;
+use kalam_model::{Change, ChangeKind, Permit, Row, TableNumber, UserId};
+use kalam_sql::LiveQuery;
+use kalam_store::{Slice, key};
+
+use super::feed::{Feed, FeedKey, Shape};
+use crate::apply::membership_changes::MemberChange;
+use crate::catalog::Table;
+use by_membership::{Audiences, Room, take_from};
+
+/// All feeds of a node.
+#[derive(Default)]
+pub(crate) struct Index {
+    slices: HashMap<Arc<Slice>, Routes>,
+    shapes: HashMap<(TableNumber, u32), Vec<Weak<Shape>>>,
+    /// The feeds that have a viewer.
+    by_user: HashMap<UserId, Vec<Arc<Feed>>>,
+    hasher: ValueHasher,
+}
+
+/// How a feed is found among those of its slice.
+enum Place<'a> {
+    Equal(EqualColumn, ValueHash),
+    /// By the rooms that each rule of its permit lists.
+    Rooms(&'a Arc<Permit>),
+    Rest,
+}
+
+/// The feeds of one slice.
+#[derive(Default)]
+struct Routes {
+    feeds: HashSet<ByKey>,
+    /// Feeds whose filter has `column = constant`.
+    equal: Vec<(EqualColumn, FeedsByValue)>,
+    audiences: Option<Box<Audiences>>,
+    /// The others.
+    rest: Vec<Arc<Feed>>,
+}
+
+/// A feed that is found by its key.
+struct ByKey(Arc<Feed>);
+
+impl Borrow<FeedKey> for ByKey {
+    fn borrow(&self) -> &FeedKey {
+        &self.0.key
+    }
+}
+
+impl Hash for ByKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.key.hash(state);
+    }
+}
+
+impl PartialEq for ByKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.key == other.0.key
+    }
+}
+
+impl Eq for ByKey {}
+
+/// A column in one version of the table.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct EqualColumn {
+    schema_version: u32,
+    index: usize,
+}
+
+/// The hash of a value. Who is found by that of another value judges a row in vain, and no more.
+type ValueHash = u64;
+
+#[derive(Default)]
+struct ValueHasher(RandomState);
+
+impl ValueHasher {
+    /// `None` for NULL.
+    fn hash(&self, value: &Value) -> Option<ValueHash> {
+        Some(self.0.hash_one(key::encode_key(&[value])?))
+    }
+
+    /// Each row that the permit admits is in one of them.
+    fn rooms(&self, schema_version: u32, permit: &Permit) -> Vec<Room> {
+        let mut rooms = Vec::new();
+        for (index, set) in permit.rules().filter_map(|rule| rule.lists.first()) {
+            let column = EqualColumn {
+                schema_version,
+                index: *index,
+            };
+            let values = set.values().iter().filter_map(|value| self.hash(value));
+            rooms.extend(values.map(|value| (column, value)));
+        }
+        rooms.sort_unstable();
+        rooms.dedup();
+        rooms
+    }
+}
+
+/// Feeds that a row with some value may concern.
+#[derive(Default)]
+struct FeedsByValue {
+    /// One for each value: usually there is no other.
+    first: HashMap<ValueHash, Arc<Feed>>,
+    more: HashMap<ValueHash, Vec<Arc<Feed>>>,
+}
+
+impl FeedsByValue {
+    fn insert(&mut self, value: ValueHash, feed: &Arc<Feed>) {
+        if let Entry::Vacant(first) = self.first.entry(value) {
+            first.insert(Arc::clone(feed));
+        } else {
+            self.more.entry(value).or_default().push(Arc::clone(feed));
+        }
+    }
+
+    fn remove(&mut self, value: ValueHash, feed: &Arc<Feed>) {
+        let mut others = self.more.remove(&value).unwrap_or_default();
+        if self
+            .first
+            .get(&value)
+            .is_some_and(|first| Arc::ptr_eq(first, feed))
+        {
+            match others.pop() {
+                Some(other) => self.first.insert(value, other),
+                None => self.first.remove(&value),
+            };
+        } else {
+            others.retain(|other| !Arc::ptr_eq(other, feed));
+        }
+        if !others.is_empty() {
+            self.more.insert(value, others);
+        }
+    }
+
+    fn get(&self, value: ValueHash) -> impl Iterator<Item = &Arc<Feed>> {
+        let more = self.more.get(&value).into_iter().flatten();
+        self.first.get(&value).into_iter().chain(more)
+    }
+}
+
+impl Index {
+    pub(crate) fn get(&self, key: &FeedKey) -> Option<&Arc<Feed>> {
+        let routes = self.slices.get(&key.slice)?;
+        routes.feeds.get(key).map(|found| &found.0)
+    }
+
+    pub(crate) fn insert(&mut self, feed: &Arc<Feed>) {
+        let place = self.place(feed);
+        let slice = Arc::clone(&feed.key.slice);
+        let routes = self.slices.entry(slice).or_default();
+        routes.feeds.insert(ByKey(Arc::clone(feed)));
+        if let Some(viewer) = &feed.viewer {
+            let feeds = self.by_user.entry(viewer.user.clone()).or_default();
+            feeds.push(Arc::clone(feed));
+        }
+        let (column, value) = match place {
+            Place::Equal(column, value) => (column, value),
+            Place::Rooms(permit) => {
+                let rooms = || self.hasher.rooms(feed.key.schema_version, permit);
+                let audiences = routes.audiences.get_or_insert_default();
+                return audiences.insert(feed, permit, rooms);
+            }
+            Place::Rest => return routes.rest.push(Arc::clone(feed)),
+        };
+        let found = routes.equal.iter().position(|(known, _)| *known == column);
+        let at = found.unwrap_or_else(|| {
+            routes.equal.push((column, FeedsByValue::default()));
+            routes.equal.len() - 1
+        });
+        routes.equal[at].1.insert(value, feed);
+    }
+
+    pub(crate) fn remove(&mut self, feed: &Arc<Feed>) {
+        let place = self.place(feed);
+        let Some(routes) = self.slices.get_mut(&feed.key.slice) else {
+            return;
+        };
+        routes.feeds.remove(&feed.key);
+        if let Some(viewer) = &feed.viewer {
+            let user = viewer.user.clone();
+            take_from(&mut self.by_user, user, |other| Arc::ptr_eq(other, feed));
+        }
+        match place {
+            Place::Rest => routes.rest.retain(|other| !Arc::ptr_eq(other, feed)),
+            Place::Rooms(permit) => {
+                let rooms = || self.hasher.rooms(feed.key.schema_version, permit);
+                if let Some(audiences) = &mut routes.audiences {
+                    audiences.remove(feed, permit, rooms);
+                }
+            }
+            Place::Equal(column, value) => {
+                for (known, feeds) in &mut routes.equal {
+                    if *known == column {
+                        feeds.remove(value, feed);
+                    }
+                }
+                routes.equal.retain(|(_, feeds)| !feeds.first.is_empty());
+            }
+        }
+        if routes.feeds.is_empty() {
+            self.slices.remove(&feed.key.slice);
+        }
+    }
+
+    /// Takes out the feeds to which these changes may give other rows.
+    pub(crate) fn take_outdated(&mut self, changes: &[MemberChange]) -> Vec<Arc<Feed>> {
+        let mut outdated = Vec::new();
+        for change in changes {
+            let feeds: Vec<_> = match &change.member {
+                Some(member) => self.by_user.get(&member.user).into_iter().collect(),
+                None => self.by_user.values().collect(),
+            };
+            for feed in feeds.into_iter().flatten() {
+                if let Some(viewer) = &feed.viewer
+                    && viewer.is_concerned(&feed.table().def, change)
+                    && viewer.outdate()
+                {
+                    outdated.push(Arc::clone(feed));
+                }
+            }
+        }
+        outdated.iter().for_each(|feed| self.remove(feed));
+        outdated
+    }
+
+    fn place<'a>(&self, feed: &'a Feed) -> Place<'a> {
+        let pinned = feed
+            .viewer
+            .as_ref()
+            .and_then(|viewer| viewer.pinned.clone());
+        if let Some(permit) = feed.permit()
+            && (pinned.is_none() || permit.rules().next().is_none())
+            && permit.rules().all(|rule| !rule.lists.is_empty())
+        {
+            return Place::Rooms(permit);
+        }
+        let equality = pinned.or_else(|| feed.predicate.as_ref()?.equality(&feed.table().def));
+        let place = equality.and_then(|(index, value)| {
+            let column = EqualColumn {
+                schema_version: feed.key.schema_version,
+                index,
+            };
+            Some(Place::Equal(column, self.hasher.hash(&value)?))
+        });
+        place.unwrap_or(Place::Rest)
+    }
+
+    /// The one slice that is equal.
+    pub(crate) fn slice(&self, slice: &Arc<Slice>) -> Arc<Slice> {
+        let known = self.slices.get_key_value(slice);
+        Arc::clone(known.map_or(slice, |(known, _)| known))
+    }
+
+    /// The one shape of such queries.
+    pub(crate) fn shape(&mut self, table: &Arc<Table>, query: &LiveQuery) -> Arc<Shape> {
+        let version = (table.def.number, table.def.schema_version);
+        let known = self.shapes.entry(version).or_default();
+        known.retain(|shape| shape.strong_count() > 0);
+        if let Some(shape) = known
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|shape| shape.is_of(query))
+        {
+            return shape;
+        }
+        let shape = Arc::new(Shape::new(table, query));
+        known.push(Arc::downgrade(&shape));
+        shape
+    }
+
+    /// Forgets the shapes that nobody uses.
+    pub(crate) fn forget_shapes(&mut self) {
+        self.shapes.retain(|_, shapes| {
+            shapes.retain(|shape| shape.strong_count() > 0);
+            !shapes.is_empty()
+        });
+    }
+
+    pub(crate) fn feeds(&self) -> impl Iterator<Item = &Arc<Feed>> {
+        let feeds = self.slices.values().flat_map(|routes| &routes.feeds);
+        feeds.map(|found| &found.0)
+    }
+
+    /// Calls `visit` with each feed that the change may concern, once.
+    pub(crate) fn candidates(&self, change: &Change, mut visit: impl FnMut(&Arc<Feed>)) {
+        let slice = Slice::new(change.table.number, &change.scope);
+        let Some(routes) = self.slices.get(&slice) else {
+            return;
+        };
+        let version = change.table.schema_version;
+        for feed in &routes.rest {
+            if feed.key.schema_version == version {
+                visit(feed);
+            }
+        }
+        for (column, feeds) in &routes.equal {
+            if column.schema_version == version {
+                for value in self.values_of(change, column.index) {
+                    feeds.get(value).for_each(&mut visit);
+                }
+            }
+        }
+        if let Some(audiences) = &routes.audiences {
+            // Rooms are columns of the key, which no update changes.
+            let value_in = |column: EqualColumn| {
+                let is_current = column.schema_version == version;
+                is_current.then(|| self.values_of(change, column.index).next())?
+            };
+            audiences.candidates(value_in, visit);
+        }
+    }
+
+    /// What the column holds before and after the change, each value once. NULL equals nothing.
+    fn values_of(&self, change: &Change, column: usize) -> impl Iterator<Item = ValueHash> {
+        let value_in = |row: &Row| row.0.get(column).and_then(|value| self.hasher.hash(value));
+        let (first, second) = match &change.kind {
+            ChangeKind::Insert { new } => (value_in(new), None),
+            ChangeKind::Delete { old, .. } => (value_in(old), None),
+            ChangeKind::Update { old, new, .. } => (value_in(old), value_in(new)),
+        };
+        let second = second.filter(|second| Some(*second) != first);
+        first.into_iter().chain(second)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kalam_model::UserId;
+
+    use super::*;
+    use crate::live::tests::Bench;
+
+    #[test]
+    fn a_shape_that_nobody_uses_is_forgotten_whatever_its_table() {
+        let table = Arc::new(Table::of(Bench::new().table));
+        let user = UserId::new("alice").unwrap();
+        let mut index = Index::default();
+        let mut shape = |sql| {
+            let parsed = kalam_sql::parse_subscription(sql).unwrap();
+            let query = parsed.bind(&table.def, &[], &user).unwrap();
+            index.shape(&table, &query)
+        };
+        let used = shape("SELECT id FROM notes WHERE n = 1");
+        assert!(Arc::ptr_eq(&used, &shape("SELECT id FROM notes")));
+        drop(shape("SELECT n FROM notes"));
+        index.forget_shapes();
+        assert_eq!(index.shapes.values().flatten().count(), 1);
+        drop(used);
+        index.forget_shapes();
+        assert!(index.shapes.is_empty());
+    }
+}

@@ -1,0 +1,67 @@
+use serde_json::json;
+
+use super::*;
+use crate::live::connection::Output;
+use crate::live::tests::Bench;
+
+/// The job reads the catalog, then waits for the commit under way, which is the ALTER.
+#[test]
+fn i6_a_subscription_that_begins_during_alter_hears_what_follows() {
+    let mut bench = Bench::new();
+    let live = Arc::clone(&bench.live);
+    let mut client = bench.client();
+    client.subscribe("SELECT * FROM notes", json!({"last_rows": 0}));
+    let job = client.jobs.remove(0);
+    let commit = live.begin_commit(&mut bench.applier);
+    let beginning = std::thread::spawn(move || job.run());
+    while live.hub.feeds_of.lock().is_empty() {
+        std::thread::yield_now();
+    }
+    let altered = bench.alteration();
+    bench.finish(vec![altered]);
+    drop(commit);
+    let loaded = beginning.join().unwrap();
+    client.conn.loaded(loaded, Timestamp(0));
+    client.settle();
+    client.assert_told(&["ack"]);
+    bench.insert([1]);
+    client.settle();
+    client.assert_told(&["1"]);
+}
+
+/// The router may be busy with what came before, for as long as that takes.
+#[test]
+fn a_changed_account_does_not_wait_for_the_router() {
+    let bench = Bench::new();
+    let mut client = bench.client();
+    let user = client.conn.caller().unwrap().user.clone();
+    let effects = Effects {
+        users: BTreeSet::from([user.clone()]),
+        ..Effects::default()
+    };
+    let routing = bench.live.hub.index.lock();
+    bench.live.committed(effects);
+    client.conn.take_events(Timestamp(0));
+    drop(routing);
+    let asked = client.conn.poll_output();
+    assert!(matches!(asked, Some(Output::Recheck(asked)) if asked == user));
+}
+
+#[test]
+fn i7_a_panic_while_routing_costs_a_resume() {
+    let mut bench = Bench::new();
+    let hub = Arc::clone(&bench.live.hub);
+    let mut client = bench.client();
+    client.subscribe("SELECT * FROM notes", json!({"last_rows": 0}));
+    client.settle();
+    client.assert_told(&["ack"]);
+    let tables = BTreeSet::from([bench.table.number]);
+    hub.guard(&tables, || panic!("as this test wants"));
+    // Left out of the queue, and read from storage.
+    bench.insert([1]);
+    client.settle();
+    client.assert_told(&["1"]);
+    bench.insert([2]);
+    client.settle();
+    client.assert_told(&["2"]);
+}

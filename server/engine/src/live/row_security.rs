@@ -1,0 +1,89 @@
+//! The user of a feed on a table with policies, and the rows that those allow (I16).
+//!
+//! A feed keeps the permit that it began with. When the user's memberships change it ends, and its subscriptions begin anew.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kalam_model::{
+    Allowed, Membership, Permit, Purpose, Restriction, SeqId, TableDef, UserId, Value,
+};
+use kalam_sql::Predicate;
+
+use crate::apply::membership_changes::MemberChange;
+use crate::policies::as_type;
+
+pub(crate) struct Viewer {
+    pub(crate) user: UserId,
+    /// The one that all of the user's feeds and statements share, unless the feed is pinned.
+    pub(crate) permit: Arc<Permit>,
+    /// A column that the permit lists, and the only value that the query wants in it: one room. Other rooms are no concern of
+    /// such a feed.
+    pub(crate) pinned: Option<(usize, Value)>,
+    /// The newest change of memberships that the permit has.
+    pub(crate) as_of: SeqId,
+    is_outdated: AtomicBool,
+}
+
+impl Viewer {
+    pub(crate) fn new(
+        user: UserId,
+        (permit, as_of): (Arc<Permit>, SeqId),
+        predicate: Option<&Predicate>,
+        table: &TableDef,
+    ) -> Self {
+        let restrictions = predicate.map(|predicate| predicate.restrictions(table));
+        let single = |restriction: Restriction| match restriction.allowed {
+            Allowed::OneOf(mut values) if values.len() == 1 && permit.lists(restriction.column) => {
+                Some((restriction.column, values.pop()?))
+            }
+            _ => None,
+        };
+        let pinned = restrictions.into_iter().flatten().find_map(single);
+        Self {
+            user,
+            permit: narrowed(permit, pinned.as_ref()),
+            pinned,
+            as_of,
+            is_outdated: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether a later permit of the user gives the feed the same rows.
+    pub(crate) fn agrees_with(&self, permit: Arc<Permit>) -> bool {
+        narrowed(permit, self.pinned.as_ref()).has_same_lists(&self.permit)
+    }
+
+    /// Whether a change of this user's or anybody's memberships may give the feed other rows.
+    pub(crate) fn is_concerned(&self, table: &TableDef, change: &MemberChange) -> bool {
+        let concerns = |membership: &Membership| {
+            let Some(member) = &change.member else {
+                return membership.query.table == change.table;
+            };
+            let is_another_room = self.pinned.as_ref().is_some_and(|(column, value)| {
+                let column = &table.columns[*column];
+                column.id == membership.column
+                    && as_type(member.value.clone(), column.data_type) != *value
+            });
+            *member.query == membership.query && !is_another_room
+        };
+        let conditions = table.conditions(Purpose::Read);
+        change.seq > self.as_of && conditions.flat_map(|one| &one.memberships).any(concerns)
+    }
+
+    /// True the first time.
+    pub(crate) fn outdate(&self) -> bool {
+        !self.is_outdated.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.is_outdated.load(Ordering::Acquire)
+    }
+}
+
+fn narrowed(permit: Arc<Permit>, pinned: Option<&(usize, Value)>) -> Arc<Permit> {
+    match pinned {
+        Some((column, value)) => Arc::new(permit.only(*column, value)),
+        None => permit,
+    }
+}

@@ -1,0 +1,51 @@
+//! A bounded cache of user accounts. Each commit invalidates the accounts that it changed.
+
+use std::sync::Arc;
+
+use kalam_model::{UserId, UserRecord};
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
+
+use crate::error::Error;
+
+/// Accounts in memory. The others are read when they are asked for.
+const USERS_CACHED: usize = 16_384;
+
+/// Accounts by name, absent ones included.
+pub(crate) struct UserCache {
+    users: Cache<UserId, Option<Arc<UserRecord>>>,
+    /// Counts the changes, so that a reader never puts back what it read before one.
+    changes: Mutex<u64>,
+}
+
+impl UserCache {
+    pub(super) fn new() -> Self {
+        Self {
+            users: Cache::new(USERS_CACHED),
+            changes: Mutex::new(0),
+        }
+    }
+
+    pub(crate) fn get_or_load(
+        &self,
+        id: &UserId,
+        load: impl FnOnce() -> Result<Option<UserRecord>, Error>,
+    ) -> Result<Option<Arc<UserRecord>>, Error> {
+        if let Some(known) = self.users.get(id) {
+            return Ok(known);
+        }
+        let seen = *self.changes.lock();
+        let loaded = load()?.map(Arc::new);
+        let changes = self.changes.lock();
+        if *changes == seen {
+            self.users.insert(id.clone(), loaded.clone());
+        }
+        Ok(loaded)
+    }
+
+    pub(super) fn forget(&self, id: &UserId) {
+        let mut changes = self.changes.lock();
+        *changes += 1;
+        self.users.remove(id);
+    }
+}

@@ -1,0 +1,57 @@
+//! Access control for messages: a consumer may read all from shared tables, and per-user ones whose owner it may impersonate.
+//!
+//! Permissions are checked at delivery against the current accounts, as for a query of the rows themselves.
+
+use std::sync::Arc;
+
+use kalam_model::{Action, Caller, Namespace, TableId, UserId};
+
+use crate::catalog::Catalog;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::users::Users;
+
+/// The permissions of a consumer at one moment.
+pub(super) struct Access<'a> {
+    users: &'a Users,
+    catalog: Arc<Catalog>,
+    consumer: Caller,
+}
+
+impl<'a> Access<'a> {
+    /// Reads the accounts again, because the caller may have lost permissions while it waited.
+    pub(super) fn of(engine: &'a Engine, caller: &Caller) -> Result<Self, Error> {
+        let users = engine.users();
+        let active = |id: &UserId| users.active(id)?.ok_or(Error::MayNotConsume);
+        let account = active(&caller.user)?;
+        let consumer = Caller::new(account.id.clone(), account.role);
+        let may_impersonate = match &caller.actor {
+            Some(id) => Caller::new(id.clone(), active(id)?.role).may_impersonate(&account),
+            None => true,
+        };
+        if !may_impersonate || !consumer.may(Action::Consume) {
+            return Err(Error::MayNotConsume);
+        }
+        Ok(Self {
+            users,
+            catalog: engine.catalog(),
+            consumer,
+        })
+    }
+
+    /// Whether a message is from a shared slice. If the message does not say, the table of that name decides.
+    pub(super) fn is_shared(&self, stored: Option<bool>, table: &str) -> bool {
+        let look_up = || {
+            let (namespace, name) = table.split_once('.')?;
+            let id = TableId::new(Namespace::new(namespace).ok()?, name).ok()?;
+            Some(self.catalog.table(&id)?.def.has_one_scope())
+        };
+        stored.or_else(look_up).unwrap_or(false)
+    }
+
+    /// A dropped account counts too: its messages stay until it is purged.
+    pub(super) fn may_read_rows_of(&self, owner: &UserId) -> Result<bool, Error> {
+        let account = self.users.get(owner)?;
+        Ok(account.is_some_and(|account| self.consumer.may_impersonate(&account)))
+    }
+}

@@ -1,0 +1,166 @@
+//! ACK, NACK and KEEP. None of them affects a topic or group that was re-created after the messages were delivered.
+//!
+//! A report that names an incarnation is checked against it. An ACK without one is checked against the
+//! [fence](kalam_store::topic::fence): below the fence, it counts only for messages that the current group has received.
+
+use std::time::Duration;
+
+use kalam_model::Timestamp;
+use kalam_model::topic::{Acknowledged, Incarnation, TopicCommand, TopicDef, TopicRejection};
+use kalam_sql::topic::{Report, ReportTarget};
+use kalam_store::topic::{fence, progress};
+use tokio::time::Instant;
+
+use crate::apply::partition_of;
+use crate::consumers::Worker;
+use crate::engine::Engine;
+use crate::error::Error;
+
+/// The outcome of an ACK, NACK or KEEP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reported {
+    Acknowledged,
+    /// Some or all offsets of an ACK were ignored, because they refer to a dropped topic or group.
+    Stale,
+    /// How many messages of a NACK the worker had.
+    Returned(usize),
+    /// How many messages of a KEEP the worker had.
+    Kept(usize),
+}
+
+/// The part of an ACK that refers to the current group.
+struct CurrentAck {
+    messages: Acknowledged,
+    incarnation: Option<Incarnation>,
+    outcome: Reported,
+}
+
+impl Engine {
+    /// `worker` is `None` for HTTP requests, which together count as one worker.
+    pub async fn report(
+        &self,
+        def: &TopicDef,
+        target: &ReportTarget,
+        worker: Option<&Worker>,
+        report: &Report,
+    ) -> Result<Reported, Error> {
+        partition_of(def, target.partition)?;
+        let (desk, holder) = (
+            self.published.topics.desk(def.number),
+            Worker::holder(worker),
+        );
+        let after = |seconds: &u32| Instant::now() + Duration::from_secs(u64::from(*seconds));
+        Ok(match report {
+            Report::Ack(messages) => self.acknowledge(def, target, worker, messages).await?,
+            Report::Nack {
+                offsets,
+                delay_seconds,
+            } => {
+                let until = after(delay_seconds);
+                let had = desk.change(target, |lanes| lanes.give_back(holder, offsets, until));
+                Reported::Returned(had.unwrap_or(0))
+            }
+            Report::Keep { offsets, seconds } => {
+                let had = desk.change(target, |lanes| lanes.keep(holder, offsets, after(seconds)));
+                Reported::Kept(had.unwrap_or(0))
+            }
+        })
+    }
+
+    async fn acknowledge(
+        &self,
+        def: &TopicDef,
+        target: &ReportTarget,
+        worker: Option<&Worker>,
+        messages: &Acknowledged,
+    ) -> Result<Reported, Error> {
+        let Some(ack) = self.current_part(def, target, worker, messages)? else {
+            return Ok(Reported::Stale);
+        };
+        let command = TopicCommand::Acknowledge {
+            group: target.group.clone(),
+            partition: target.partition,
+            messages: ack.messages.clone(),
+            at: Timestamp::now(),
+            incarnation: ack.incarnation,
+        };
+        match self.topic_command(def, command).await {
+            Err(Error::Topic(TopicRejection::GroupDropped)) => return Ok(Reported::Stale),
+            other => other?,
+        }
+        let target = ReportTarget {
+            incarnation: ack.incarnation,
+            ..target.clone()
+        };
+        let (desk, holder) = (
+            self.published.topics.desk(def.number),
+            Worker::holder(worker),
+        );
+        desk.change(&target, |lanes| lanes.acknowledged(holder, &ack.messages));
+        Ok(ack.outcome)
+    }
+
+    /// `None` if the whole ACK is stale.
+    fn current_part(
+        &self,
+        def: &TopicDef,
+        target: &ReportTarget,
+        worker: Option<&Worker>,
+        messages: &Acknowledged,
+    ) -> Result<Option<CurrentAck>, Error> {
+        let desk = self.published.topics.desk(def.number);
+        // The snapshot is taken under the lock, so a delivered message is either open in the lanes or acknowledged in it.
+        let all_lanes = desk.lanes.lock();
+        let snapshot = self.snapshot();
+        let position =
+            progress::position(&snapshot, def.partition(target.partition), &target.group)?;
+        let current = position.as_ref().map(progress::Position::incarnation);
+        let ack = |messages, outcome| CurrentAck {
+            messages,
+            incarnation: target.incarnation.or(current),
+            outcome,
+        };
+        let fence_end = fence::end(&snapshot, &def.id, &target.group)?;
+        if target.incarnation.is_some() || fence_end == 0 {
+            return Ok(Some(ack(messages.clone(), Reported::Acknowledged)));
+        }
+
+        let lanes = all_lanes.get(&(target.group.clone(), target.partition));
+        let lanes = lanes.filter(|lanes| Some(lanes.incarnation) == current);
+        // Any connection may acknowledge a delivery, except a socket that still could mean its delivery from the dropped group.
+        let only_own = worker.is_some_and(|worker| worker.used_other_group(def, target, current));
+        let was_delivered = |offset: u64| {
+            let receiver = lanes.and_then(|lanes| lanes.last_receiver(offset));
+            receiver.is_some_and(|receiver| !only_own || receiver == Worker::holder(worker))
+        };
+        let is_current = |offset: u64| match &position {
+            _ if offset >= fence_end || was_delivered(offset) => Ok(true),
+            Some(position) => position.has_acknowledged(&snapshot, offset),
+            None => Ok(false),
+        };
+        match messages {
+            &Acknowledged::UpTo(last) if !is_current(last)? => Ok(None),
+            &Acknowledged::UpTo(last) if last >= fence_end => {
+                Ok(Some(ack(messages.clone(), Reported::Acknowledged)))
+            }
+            &Acknowledged::UpTo(last) => {
+                let open = lanes.into_iter().flat_map(|lanes| lanes.open_below(last));
+                let offsets = open.filter(|offset| was_delivered(*offset)).chain([last]);
+                let messages = Acknowledged::Offsets(offsets.collect());
+                Ok(Some(ack(messages, Reported::Acknowledged)))
+            }
+            Acknowledged::Offsets(offsets) => {
+                let mut kept = Vec::new();
+                for &offset in offsets {
+                    kept.extend(is_current(offset)?.then_some(offset));
+                }
+                let outcome = if kept.len() == offsets.len() {
+                    Reported::Acknowledged
+                } else {
+                    Reported::Stale
+                };
+                Ok((!kept.is_empty()).then(|| ack(Acknowledged::Offsets(kept), outcome)))
+            }
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! Segments under the engine: which commands are refused, what a crash leaves, and when files go.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
+
+use kalam_engine::{
+    Credential, Durability, Engine, EngineOptions, JobInfo, JobStatus, NewUser, Order, Table,
+};
+use kalam_model::{
+    Applied, Command, ErrorCode, FileWork, GroupId, MetaCommand, Mutation, Rejection, Role, Row,
+    Scope, SeqId, SeqRange, SliceFolder, TableKind, Timestamp,
+};
+use kalam_segment::{FileOptions, names, wait};
+use kalam_store::cold::{self, directories, recover};
+use kalam_store::meta::FILE_WORK;
+use kalam_store::{Slice, SliceReader, Store, StoreOptions};
+use serde_json::json;
+
+use crate::support::{
+    Bench, add_segment, alice, at, create, delete, dump, insert, row, row_key, rows, table_write,
+    update, user, write, write_rows, written,
+};
+
+const FOLDER: &str = "user/alice/default.t";
+
+/// `relaxed`, since files must not run ahead of a log that nobody else syncs.
+fn open_with(
+    data: &Path,
+    keep_replaced_hours: u32,
+    before_change: fn() -> io::Result<()>,
+) -> Arc<Engine> {
+    let files = FileOptions {
+        local: Some(data.join("storage")),
+        cache_bytes: 0,
+        before_change,
+        ..FileOptions::default()
+    };
+    let store = Store::open(&data.join("db"), &StoreOptions::default())
+        .unwrap()
+        .with_files(files);
+    let options = EngineOptions {
+        keep_replaced_hours,
+        durability: Durability::Relaxed { window_ms: 60_000 },
+        ..EngineOptions::default()
+    };
+    Engine::open(store, options).unwrap()
+}
+
+fn open(data: &Path) -> Arc<Engine> {
+    open_with(data, 0, || Ok(()))
+}
+
+fn table(engine: &Engine) -> Arc<Table> {
+    Arc::clone(engine.catalog().tables().next().unwrap())
+}
+
+fn content(engine: &Engine) -> Vec<Row> {
+    rows(engine.store(), &table(engine), &alice())
+        .into_iter()
+        .map(|(_, row)| row)
+        .collect()
+}
+
+async fn try_flush(engine: &Engine) -> JobInfo {
+    engine
+        .cold()
+        .order(Order::Flush, vec![table(engine).def.number], json!({}))
+        .unwrap()
+        .settled()
+        .await
+}
+
+async fn flush(engine: &Engine) {
+    let job = try_flush(engine).await;
+    assert_eq!(job.status, JobStatus::Completed, "{job:?}");
+}
+
+/// Three cold rows; then one is deleted, one updated and one added.
+async fn fill(engine: &Engine) {
+    let table = create(engine, "t", TableKind::User).await;
+    let first = written(
+        &write_rows(
+            engine,
+            &table,
+            vec![insert(1, "a"), insert(2, "a"), insert(3, "a")],
+        )
+        .await,
+    )
+    .first_seq;
+    flush(engine).await;
+    let mutations = vec![
+        Mutation::Delete {
+            old_seq: first,
+            old: Some(row(1, "a")),
+            key: Some(row_key(1)),
+        },
+        Mutation::Update {
+            old_seq: SeqId(first.0 + 1),
+            old: Some(row(2, "a")),
+            row: row(2, "b"),
+        },
+        insert(4, "b"),
+    ];
+    written(&write_rows(engine, &table, mutations).await);
+}
+
+fn filled() -> [Row; 3] {
+    [row(3, "a"), row(2, "b"), row(4, "b")]
+}
+
+/// The files of the storage, and its empty folders.
+fn files(data: &Path) -> BTreeSet<String> {
+    let mut find = std::process::Command::new("find");
+    let found = find
+        .arg(data.join("storage"))
+        .args([
+            "-mindepth",
+            "1",
+            "(",
+            "-type",
+            "f",
+            "-o",
+            "-empty",
+            ")",
+            "-printf",
+            "%P\\n",
+        ])
+        .output()
+        .unwrap();
+    String::from_utf8(found.stdout)
+        .unwrap()
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    while !holds() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Waits until the storage holds what the database lists, and nothing else.
+async fn until_in_order(engine: &Engine, data: &Path) {
+    let slice = Slice::new(table(engine).def.number, &alice());
+    until(|| {
+        let segments = cold::segments(&engine.snapshot(), &slice, SeqRange::ALL).unwrap();
+        let listed = segments
+            .iter()
+            .map(|segment| names::path(&segment.place, segment.name));
+        files(data)
+            == listed
+                .chain([format!("{FOLDER}/{}", names::MANIFEST)])
+                .collect()
+    })
+    .await;
+}
+
+#[test]
+fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
+    let play = || {
+        let (mut bench, table) = Bench::with_table(TableKind::User);
+        let change = |mutations| {
+            Command::Write(write(
+                at(1),
+                vec![table_write(table.def.number, &alice(), mutations)],
+            ))
+        };
+        let first = written(&bench.commit([change((0..6).map(|id| insert(id, "a")).collect())])[0])
+            .first_seq;
+        let folder = directories::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
+        let begin = |from, to| Command::BeginSegment {
+            folder: folder.clone(),
+            seqs: SeqRange::new(SeqId(first.0 + from), SeqId(first.0 + to)),
+        };
+        let [overtaken, added] = [(); 2].map(|()| match bench.commit([begin(0, 2)]).remove(0) {
+            Applied::Begun(begun) => add_segment(&bench.store.snapshot(), begun),
+            other => panic!("{other:?}"),
+        });
+        let stale = Applied::Rejected(Rejection::Stale);
+        assert_eq!(
+            bench.commit([overtaken, added.clone()]),
+            [stale.clone(), Applied::Done]
+        );
+
+        let before = dump(&bench.store);
+        let of_another_key = Mutation::Delete {
+            old_seq: first,
+            old: Some(row(1, "a")),
+            key: Some(row_key(1)),
+        };
+        let unaware = [delete(first), update(first, 0, "b"), of_another_key]
+            .map(|mutation| change(vec![mutation]));
+        for command in [added, begin(1, 4), begin(0, 1), begin(4, 5), begin(3, 99)]
+            .into_iter()
+            .chain(unaware)
+        {
+            assert_eq!(bench.commit([command.clone()])[0], stale, "{command:?}");
+        }
+        assert_eq!(dump(&bench.store), before);
+        before
+    };
+    assert_eq!(play(), play(), "the same commands give the same bytes (I2)");
+}
+
+/// Writes one row and moves it into a segment in that folder.
+fn flush_one_row(bench: &mut Bench, folder: &SliceFolder) {
+    let rows = table_write(folder.table, &folder.scope, vec![insert(1, "a")]);
+    let seq = written(&bench.write(write(at(1), vec![rows]))).first_seq;
+    let begin = Command::BeginSegment {
+        folder: folder.clone(),
+        seqs: SeqRange::new(seq, seq),
+    };
+    let Applied::Begun(begun) = bench.commit([begin]).remove(0) else {
+        panic!("the segment was not begun")
+    };
+    let add = add_segment(&bench.store.snapshot(), begun);
+    assert_eq!(bench.commit([add]), [Applied::Done]);
+}
+
+#[test]
+fn i11_a_slice_keeps_its_folder_with_a_trailing_dot() {
+    let (mut bench, table) = Bench::with_table(TableKind::User);
+    let scope = Scope::User(user("ann."));
+    let choose = |bench: &Bench| directories::choose(&bench.store.snapshot(), &table.def, &scope);
+    let mut folder = choose(&bench).unwrap();
+    assert_eq!(folder.place.folder, "user/ann%2E/default.t");
+    "user/ann./default.t".clone_into(&mut folder.place.folder);
+    flush_one_row(&mut bench, &folder);
+    assert_eq!(choose(&bench).unwrap(), folder);
+}
+
+/// The cold thread reads a record, works on the files and then deletes the record. A request that arrives meanwhile is lost
+/// unless it has a key of its own.
+#[test]
+fn file_work_that_is_requested_again_gets_a_new_key() {
+    let (mut bench, table) = Bench::with_table(TableKind::User);
+    let folder = directories::choose(&bench.store.snapshot(), &table.def, &alice()).unwrap();
+    flush_one_row(&mut bench, &folder);
+    let in_progress = FILE_WORK.all(&bench.store.snapshot()).unwrap();
+
+    bench.commit([Command::PurgeUser {
+        user: user("alice"),
+    }]);
+    let mut left = FILE_WORK.all(&bench.store.snapshot()).unwrap();
+    left.retain(|record| !in_progress.contains(record));
+    let work = FileWork::Folder(folder);
+    assert!(left.iter().any(|(left, _)| *left == work), "{left:?}");
+}
+
+/// Runs itself as a process that flushes twice and ends before its n-th change of a file, with n rising until it gets through.
+#[tokio::test]
+async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
+    const NAME: &str = "cold_tier::i14_a_crash_at_any_file_operation_loses_and_revives_nothing";
+    const OPERATIONS: &str = "KALAM_OPERATIONS_UNTIL_CRASH";
+    if let Ok(operations) = std::env::var(OPERATIONS) {
+        return flush_until_crash(operations.parse().unwrap()).await;
+    }
+    for operations in 0.. {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path();
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child
+            .args([NAME, "--exact"])
+            .env(OPERATIONS, operations.to_string())
+            .current_dir(data)
+            .stdout(Stdio::null());
+        let status = child.status().unwrap();
+        assert!(
+            status.code().is_none_or(|code| code == 0),
+            "{operations}: {status}"
+        );
+
+        let engine = open(data);
+        let found = content(&engine);
+        let is_as_at_first =
+            found == [1, 2, 3].map(|id| row(id, "a")) && !data.join("answered").exists();
+        assert!(
+            is_as_at_first || found == filled(),
+            "{operations}: {found:?}"
+        );
+        flush(&engine).await;
+        until_in_order(&engine, data).await;
+        assert_eq!(content(&engine), found);
+        drop(engine);
+
+        std::fs::remove_dir_all(data.join("db")).unwrap();
+        recover::rebuild(
+            &data.join("db"),
+            &data.join("storage"),
+            "root",
+            Timestamp::now(),
+        )
+        .unwrap();
+        assert_eq!(
+            content(&open(data)),
+            found,
+            "{operations}: from the files alone"
+        );
+        if status.success() {
+            println!("a crash before each of {operations} operations");
+            return assert!(operations > 30);
+        }
+    }
+}
+
+async fn flush_until_crash(operations: i64) {
+    static LEFT: AtomicI64 = AtomicI64::new(0);
+    LEFT.store(operations, Ordering::Relaxed);
+    let data = Path::new(".");
+    let engine = open_with(data, 0, || {
+        if LEFT.fetch_sub(1, Ordering::Relaxed) == 0 {
+            // SAFETY: the call ends this process, and does not return.
+            unsafe { libc::raise(libc::SIGKILL) };
+        }
+        Ok(())
+    });
+    fill(&engine).await;
+    std::fs::write("answered", "").unwrap();
+    flush(&engine).await;
+    until_in_order(&engine, data).await;
+}
+
+#[tokio::test]
+async fn a_flush_waits_for_room_and_can_be_killed() {
+    static IS_FULL: AtomicBool = AtomicBool::new(false);
+    let data = tempfile::tempdir().unwrap();
+    let engine = open_with(data.path(), 0, || {
+        if IS_FULL.load(Ordering::Relaxed) {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
+    });
+    fill(&engine).await;
+    IS_FULL.store(true, Ordering::Relaxed);
+    let (killed, waiting) = (try_flush(&engine).await, try_flush(&engine).await);
+    assert_eq!(
+        (waiting.status, waiting.error.unwrap().0),
+        (JobStatus::Retrying, ErrorCode::DiskFull)
+    );
+    assert_eq!(content(&engine), filled());
+
+    let jobs = engine.cold().jobs();
+    jobs.kill(&killed.id).unwrap();
+    IS_FULL.store(false, Ordering::Relaxed);
+    let status = |id: &str| jobs.all().iter().find(|job| job.id == id).unwrap().status;
+    until(|| status(&waiting.id) == JobStatus::Completed).await;
+    assert_eq!(status(&killed.id), JobStatus::Cancelled);
+    until_in_order(&engine, data.path()).await;
+    assert_eq!(content(&engine), filled());
+}
+
+#[tokio::test]
+async fn i4_a_snapshot_keeps_the_files_of_a_dropped_table() {
+    let data = tempfile::tempdir().unwrap();
+    let engine = open(data.path());
+    fill(&engine).await;
+    flush(&engine).await;
+    let table = table(&engine);
+    let reader = SliceReader::new(
+        &engine.snapshot(),
+        &table.layouts,
+        Slice::new(table.def.number, &alice()),
+        at(0),
+    );
+    engine.drop_table(&table).await.unwrap();
+    until(|| {
+        files(data.path())
+            .iter()
+            .all(|file| file.starts_with(names::REPLACED))
+    })
+    .await;
+    // Its last pass would remove them.
+    engine.close();
+    let seq = reader.seq_of(&row_key(3)).unwrap().unwrap();
+    assert_eq!(
+        wait(reader.rows_at(&[seq], usize::MAX)).unwrap().unwrap(),
+        [Some(row(3, "a"))]
+    );
+    drop((reader, engine));
+    let _engine = open(data.path());
+    until(|| files(data.path()).is_empty()).await;
+}
+
+#[tokio::test]
+async fn a_purged_user_leaves_no_file_though_replaced_ones_are_kept() {
+    let data = tempfile::tempdir().unwrap();
+    let engine = open_with(data.path(), 72, || Ok(()));
+    let id = user("alice");
+    let account = NewUser {
+        id: id.clone(),
+        role: Role::User,
+        email: None,
+        credential: Credential::Internal,
+    };
+    engine
+        .users()
+        .create(account, Timestamp::now())
+        .await
+        .unwrap();
+    fill(&engine).await;
+    flush(&engine).await;
+    engine.users().drop(&id, Timestamp::now()).await.unwrap();
+    assert!(
+        files(data.path())
+            .iter()
+            .any(|file| file.starts_with(names::REPLACED))
+    );
+    assert_eq!(content(&engine), filled());
+
+    let revision = engine.users().get(&id).unwrap().unwrap().revision;
+    let purge = MetaCommand::PurgeUser {
+        id,
+        revision,
+        at: Timestamp::now(),
+    };
+    engine
+        .propose(GroupId::Meta, Command::Meta(purge))
+        .await
+        .unwrap();
+    assert_eq!(content(&engine), []);
+    until(|| files(data.path()).is_empty()).await;
+}
