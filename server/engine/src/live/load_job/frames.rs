@@ -1,0 +1,84 @@
+//! Encodes the results of a load job as WebSocket frames, in the format that the client negotiated.
+
+use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame, batch_frame};
+use kalam_link_core::message::{BatchControl, ChangeType, Feature, ServerMessage};
+
+use super::Context;
+use crate::live::encode::{acknowledgement, change_frame, without_key};
+use crate::live::feed::{Feed, Subscriber};
+use crate::live::row_loader::{Gone, Step};
+
+impl Context<'_> {
+    pub(super) fn encode(&self, message: &ServerMessage) -> Frame {
+        Frame::encode(message, self.client.protocol.serialization)
+    }
+
+    pub(super) fn ack(&self, feed: &Feed, subscriber: &Subscriber, control: BatchControl) -> Frame {
+        let mut ack = acknowledgement(feed, subscriber.id.clone(), control, (self.clock)());
+        if feed.is_window()
+            && feed.ttl_seconds().is_some()
+            && self.client.protocol.has(Feature::Seq)
+        {
+            without_key(&mut ack);
+        }
+        self.encode(&ServerMessage::SubscriptionAck(ack))
+    }
+
+    pub(super) fn rows(
+        &self,
+        feed: &Feed,
+        subscriber: &Subscriber,
+        step: &Step,
+        control: &BatchControl,
+    ) -> Frame {
+        let serialization = self.client.protocol.serialization;
+        let mut rows = Vec::new();
+        for (index, (seq, row)) in step.rows.iter().enumerate() {
+            if index > 0 && serialization == kalam_link_core::message::Serialization::Json {
+                rows.push(b',');
+            }
+            feed.shape
+                .append_row(serialization, self.client.bytes, row, *seq, &mut rows);
+        }
+        let bytes = batch_frame(
+            serialization,
+            &subscriber.id,
+            &rows,
+            step.rows.len(),
+            control,
+        );
+        Frame::from_bytes(bytes, serialization)
+    }
+
+    pub(super) fn gone(&self, feed: &Feed, subscriber: &Subscriber, gone: &Gone) -> Frame {
+        let mut old = Vec::new();
+        let serialization = self.client.protocol.serialization;
+        feed.shape.append_key(
+            serialization,
+            self.client.bytes,
+            &gone.key,
+            gone.seq,
+            &mut old,
+        );
+        let parts = ChangeParts {
+            change_type: ChangeType::Delete,
+            new: None,
+            old: Some(&old),
+            seq: gone.seq,
+            old_seq: gone.old_seq,
+            reason: None,
+        };
+        self.change(subscriber, &parts)
+    }
+
+    /// What is read from storage is complete only with the last batch of its load, or with a `commit`.
+    pub(super) fn change(&self, subscriber: &Subscriber, parts: &ChangeParts<'_>) -> Frame {
+        let protocol = &self.client.protocol;
+        change_frame(
+            protocol,
+            &subscriber.id,
+            &ChangeBody::new(protocol.serialization, parts),
+            true,
+        )
+    }
+}

@@ -1,0 +1,263 @@
+//! Starts a subscription: parses its query, checks permissions, joins a feed and reads the first batch of rows.
+
+use std::sync::Arc;
+
+use kalam_link_core::message::{
+    BatchControl, Feature, LiveErrorCode, ResyncReason, ServerMessage, SubscribeOptions,
+};
+use kalam_model::{Namespace, TableId};
+use kalam_sql::Subscription;
+use kalam_store::Slice;
+
+use super::batches::live_after;
+use super::{Context, Next, Outcome, Progress, Refusal, Request, Resync};
+use crate::catalog::Table;
+use crate::live::feed::{Feed, FeedKey, Subscriber};
+use crate::live::feed_index::Index;
+use crate::live::limit_window::check_limit;
+use crate::live::outbound_queue::Slot;
+use crate::live::resume::{cannot_resume, had_other_rights, resync_message};
+use crate::live::routing::Membership;
+use crate::live::row_loader::{Load, View};
+use crate::live::row_security::Viewer;
+
+impl Context<'_> {
+    pub(super) fn begin(
+        &self,
+        slot: Slot,
+        request: Request,
+        resync: Option<Resync>,
+    ) -> Result<Outcome, Refusal> {
+        let spread = kalam_sql::spread_arrays(&request.sql, &request.params)?;
+        let (sql, params) = spread
+            .as_ref()
+            .map_or((&*request.sql, &request.params), |spread| {
+                (&spread.sql, &spread.params)
+            });
+        let parsed = kalam_sql::parse_subscription(sql)?;
+        let options = self.options(&request, &parsed);
+        let subscriber = Arc::new(Subscriber::new(
+            Arc::clone(&self.client.queue),
+            slot,
+            request.id.clone(),
+            options,
+            self.pace.now,
+        ));
+        loop {
+            let membership = self.join(&request, &parsed, params, &subscriber)?;
+            let view = self.view(&membership.feed)?;
+            // Nobody tells a feed that joined after the hub had ended those of an altered table. The table's catalog
+            // was public before that, and also before any row of the new schema was written.
+            if membership.feed.is_current(&self.live.catalog())
+                && self.has_rights(&membership.feed, &view)?
+            {
+                let (frames, next) = self.first(&membership, view, options, resync)?;
+                return Ok(Outcome::Begun {
+                    membership,
+                    frames,
+                    next,
+                });
+            }
+            self.pace.check_wanted()?;
+        }
+    }
+
+    fn join(
+        &self,
+        request: &Request,
+        parsed: &Subscription,
+        params: &[serde_json::Value],
+        subscriber: &Arc<Subscriber>,
+    ) -> Result<Membership, Refusal> {
+        let table = self.table(parsed)?;
+        let scope = self
+            .client
+            .caller
+            .may_read(&table.def)
+            .map_err(|_| not_found(parsed))?;
+        let query = parsed.bind(&table.def, params, &self.client.caller.user)?;
+        let limit = check_limit(&query)?;
+        let caller = &self.client.caller;
+        let snapshot = caller
+            .needs_permit(&table.def)
+            .then(|| self.live.store.snapshot());
+        let permit = snapshot.map(|snapshot| self.permit(&table.def, &snapshot));
+        let viewer = permit.transpose()?.flatten().map(|permit| {
+            let predicate = query.predicate.as_ref();
+            Box::new(Viewer::new(
+                caller.user.clone(),
+                permit,
+                predicate,
+                &table.def,
+            ))
+        });
+        let key = FeedKey {
+            slice: Arc::new(Slice::new(table.def.number, &scope)),
+            schema_version: table.def.schema_version,
+            has_viewer: viewer.is_some(),
+            text: self.feed_text(request, viewer.as_deref()),
+        };
+        let make = |index: &mut Index| Feed {
+            shape: index.shape(&table, &query),
+            key: FeedKey {
+                slice: index.slice(&key.slice),
+                ..key.clone()
+            },
+            predicate: query.predicate,
+            viewer,
+            limit,
+            sql_bytes: u32::try_from(request.sql.len()).expect("messages are smaller"),
+            params: request.params.clone().into(),
+            subscribers: Default::default(),
+        };
+        let subscriber = Arc::clone(subscriber);
+        Ok(Membership::join(&self.live.hub, &key, subscriber, make))
+    }
+
+    fn table(&self, parsed: &Subscription) -> Result<Arc<Table>, Refusal> {
+        if parsed.table.namespace.as_deref() == Some("system") {
+            return Some(&parsed.table.name)
+                .filter(|_| self.client.caller.role.is_admin())
+                .and_then(|name| self.live.served_table(name))
+                .ok_or_else(|| not_found(parsed));
+        }
+        let id = table_id(parsed).ok_or_else(|| not_found(parsed))?;
+        let catalog = self.live.catalog();
+        catalog
+            .table(&id)
+            .map(Arc::clone)
+            .ok_or_else(|| not_found(parsed))
+    }
+
+    /// Options in the message win over those in the SQL, field by field.
+    fn options(&self, request: &Request, parsed: &Subscription) -> SubscribeOptions {
+        let written = parsed.options;
+        let mut options = match request.options {
+            Some(sent) => SubscribeOptions {
+                batch_size: sent.batch_size.or(written.batch_size),
+                last_rows: sent.last_rows.or(written.last_rows),
+                from: sent.from.or(written.from),
+            },
+            None => written,
+        };
+        let asked = request.options.is_some() || written != SubscribeOptions::default();
+        // The second generation, which sends no options unless it wants rows.
+        if !asked && self.client.negotiated && self.client.protocol.features.is_empty() {
+            options.last_rows = Some(0);
+        }
+        options
+    }
+
+    /// Two subscriptions share a feed if their text says the same to both. A query that may name the caller is not
+    /// shared between users; in a slice of one user it always may. Nor is one shared between permits.
+    fn feed_text(&self, request: &Request, viewer: Option<&Viewer>) -> Arc<str> {
+        let mut text = String::from(&*request.sql);
+        for param in &request.params {
+            text.push('\0');
+            text.push_str(&param.to_string());
+        }
+        if request.sql.to_ascii_lowercase().contains("current_user") {
+            text.push('\0');
+            text.push_str(self.client.caller.user.as_str());
+        }
+        match viewer {
+            Some(viewer) => format!("{text}\0{}\0{}", viewer.user, viewer.as_of).into(),
+            None => text.into(),
+        }
+    }
+
+    /// Acknowledgement and first rows.
+    fn first(
+        &self,
+        membership: &Membership,
+        view: View,
+        options: SubscribeOptions,
+        resync: Option<Resync>,
+    ) -> Result<Progress, Refusal> {
+        let (feed, subscriber) = (&membership.feed, &membership.subscriber);
+        let mut frames = Vec::new();
+        let mut from = options.from;
+        let sent = resync.map(|resync| resync.sent).or(from);
+        let mut reason = resync.map(|resync| resync.reason);
+        if let Some(seq) = from
+            && reason.is_none()
+        {
+            reason = cannot_resume(feed, &view, seq)?;
+            if let (None, View::Stored(snapshot)) = (reason, &view)
+                && self.with_rights(snapshot, |rights| {
+                    had_other_rights(rights, &feed.table().def, seq)
+                })?
+            {
+                reason = Some(ResyncReason::RightsChanged);
+            }
+        }
+        if let Some(reason) = reason {
+            from = None;
+            if !self.client.protocol.has(Feature::Resync) {
+                return Err(Refusal::new(
+                    LiveErrorCode::SubscriptionFailed,
+                    resync_message(reason),
+                ));
+            }
+            let resync = ServerMessage::Resync {
+                subscription_id: subscriber.id.clone(),
+                reason,
+            };
+            frames.push(self.encode(&resync));
+        }
+        if sent.is_none() && options.last_rows == Some(0) {
+            let mut load = Load::all(view)?;
+            let seq = load.rest.snapshot_seq;
+            frames.push(self.ack(feed, subscriber, BatchControl::new(0, false, Some(seq))));
+            if !feed.is_window() {
+                return Ok((frames, Next::Live(seq)));
+            }
+            load.window(feed, &self.pace)?;
+            return Ok((frames, live_after(load)));
+        }
+        let mut load = match from {
+            Some(seq) => Load::since(view, seq)?,
+            None => Load::all(view)?,
+        };
+        if from.is_none() {
+            // A window is as many rows as its LIMIT says, whatever the client wants to see at first.
+            if let Some(count) = options.last_rows
+                && !feed.is_window()
+            {
+                load.keep_last(feed, count, &self.pace)?;
+                // What the client was not sent yet comes in any case (I6).
+                let rows_after = &mut load.rest.rows_after;
+                *rows_after = sent.map_or(*rows_after, |sent| sent.min(*rows_after));
+            }
+            if feed.is_window() {
+                load.window(feed, &self.pace)?;
+            } else if !feed.shape.query.order_by.is_empty() {
+                load.order(feed, &self.pace)?;
+            }
+        }
+        // The acknowledgement says what time it is, and goes out when the rows do.
+        let (batch, next) = self.batch(subscriber, feed, Box::new(load), 0)?;
+        frames.push(self.ack(feed, subscriber, BatchControl::new(0, true, None)));
+        frames.extend(batch);
+        Ok((frames, next))
+    }
+}
+
+fn table_id(parsed: &Subscription) -> Option<TableId> {
+    let namespace = match &parsed.table.namespace {
+        Some(name) => Namespace::new(name).ok()?,
+        None => Namespace::default_namespace(),
+    };
+    TableId::new(namespace, &parsed.table.name).ok()
+}
+
+/// The same words for a table that is missing and one that the caller may not see.
+fn not_found(parsed: &Subscription) -> Refusal {
+    let namespace = parsed.table.namespace.as_deref();
+    let namespace =
+        namespace.map_or_else(|| Namespace::default_namespace().to_string(), str::to_owned);
+    Refusal::new(
+        LiveErrorCode::NotFound,
+        format!("table not found: `{namespace}.{}`", parsed.table.name),
+    )
+}
