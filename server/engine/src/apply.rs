@@ -1,8 +1,11 @@
-//! Applies commands: `(state, command) -> (batch, answer)`. Deterministic (I2): reads no clock, draws nothing, walks no
-//! unordered collection, and touches only keys of the command's own group.
+//! The state machine: applies a command to the current state, producing writes in a batch and a result.
 //!
-//! Each command runs in a savepoint of the batch, so a rejected one leaves no trace (I3) and each sees those before it.
-//! What is in memory changes last, after everything that can fail.
+//! Applying is deterministic (I2). It reads no clock, uses no randomness, iterates over no unordered collection, and
+//! touches only the keys of the command's own group. The meta group holds definitions and accounts, and the data group
+//! holds rows and topic messages.
+//!
+//! Each command runs in a savepoint of the batch, so a rejected command leaves no trace (I3), and each command sees the
+//! commands before it. In-memory state is changed last, after everything that can fail.
 
 mod api_key;
 mod ddl;
@@ -40,7 +43,7 @@ use topic_sources::Taps;
 use crate::catalog::Catalog;
 use crate::error::Error;
 
-/// Why a command came to nothing: everything that it put into the batch is taken back.
+/// The reason why a command was not applied. All of its writes to the batch are rolled back.
 enum Refusal {
     Rejected(Rejection),
     Failed(Error),
@@ -58,28 +61,27 @@ impl From<kalam_store::Error> for Refusal {
     }
 }
 
-/// The groups of this node, with those parts of their state that are kept in memory. All of it can be read from the
-/// database again.
+/// The state machine of this node's groups. Its fields cache stored state, and can all be reloaded from the database.
 pub struct Applier {
-    /// What will be published with the next commit.
+    /// The catalog that the next commit publishes.
     catalog: Arc<Catalog>,
     catalog_changed: bool,
     /// The data group's copies of the schemas.
     schemas: BTreeMap<TableNumber, Arc<Layouts>>,
-    /// Its copies of the indexes, oldest first.
+    /// The data group's copies of the index definitions, oldest first.
     indexes: BTreeMap<TableNumber, Vec<IndexDef>>,
-    /// What the policies in those schemas read.
+    /// The membership subqueries of the policies in `schemas`.
     member_queries: MemberQueries,
-    /// Its copies of the topics.
+    /// The data group's copies of the topic definitions.
     taps: Taps,
-    /// The segments that are being made: those of one round.
+    /// The segments that are being written, at most one per slice.
     begun: BTreeMap<Slice, Begun>,
-    /// Of the data group (I1).
+    /// The data group's newest sequence number (I1).
     last_seq: SeqId,
     last_seq_stored: SeqId,
     /// The last seq before the command that is being applied.
     seq_before_command: SeqId,
-    /// Whether the batch holds something that must outlive a power cut.
+    /// Whether the batch contains a write that must survive a power failure.
     durable: bool,
     effects: Effects,
     /// Tables whose changes are collected in the effects.
@@ -87,7 +89,7 @@ pub struct Applier {
 }
 
 impl Applier {
-    /// From what is stored.
+    /// Loads the state from the database.
     pub fn load(store: &Store) -> Result<Self, Error> {
         let snapshot = store.snapshot();
         let mut versions = BTreeMap::<TableNumber, Vec<TableDef>>::new();
@@ -127,25 +129,25 @@ impl Applier {
         })
     }
 
-    /// Collects the changes of these tables in the effects, from the next command on.
+    /// Collects the row changes of `tables` in the effects, starting with the next command.
     pub fn watch(&mut self, tables: Arc<BTreeSet<TableNumber>>) {
         self.watched = tables;
     }
 
-    /// The catalog with every change so far, also of the batch that is not committed yet.
+    /// Returns the catalog with all changes so far, including those of the uncommitted batch.
     #[must_use]
     pub fn catalog(&self) -> Arc<Catalog> {
         Arc::clone(&self.catalog)
     }
 
-    /// The newest sequence number of the data group.
+    /// Returns the data group's newest sequence number.
     #[must_use]
     pub fn last_seq(&self) -> SeqId {
         self.last_seq
     }
 
-    /// Applies one command on top of those that are in the batch already. An error says that reading failed; nothing of
-    /// the command is in the batch then.
+    /// Applies one command on top of those that are already in the batch. An error means that a read failed, and leaves
+    /// nothing of the command in the batch.
     pub fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<Applied, Error> {
         batch.savepoint();
         self.seq_before_command = self.last_seq;
@@ -207,7 +209,8 @@ impl Applier {
         }
     }
 
-    /// Completes the batch of one or many commands; then it is committed, or everything in memory is loaded again.
+    /// Completes a batch of one or more commands and returns its effects. The caller must then commit the batch, or
+    /// reload the applier from the database.
     pub fn finish(&mut self, batch: &mut Batch) -> Effects {
         if self.last_seq != self.last_seq_stored {
             store_meta::LAST_SEQ.put(batch, &GroupId::LOCAL, &self.last_seq);
@@ -222,7 +225,7 @@ impl Applier {
         effects
     }
 
-    /// The schema by which the data group checks the table's writes.
+    /// Stores the schema against which the data group validates writes to the table.
     fn put_schema(&mut self, batch: &mut Batch, table: TableDef) -> Result<Applied, Refusal> {
         let number = table.number;
         let layouts = match self.schemas.get(&number) {
@@ -237,7 +240,8 @@ impl Applier {
         store_meta::SCHEMAS.put(batch, &(key.0, number, table.schema_version), &table);
         self.schemas.insert(number, Arc::new(layouts));
         self.taps.renew(number, &self.schemas);
-        // A position of its own, so that whoever has read until before it is told of the new schema (I6).
+        // A schema change takes its own sequence number, so that a client that resumes from before it is told about the
+        // new schema (I6).
         self.last_seq = SeqId(self.last_seq.0 + 1);
         let floors = TableFloors {
             schema: self.last_seq,
@@ -291,8 +295,9 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// Who resumes below a removed tombstone would miss the delete, and so loads anew (I6); except in a STREAM table,
-    /// whose rows end for everybody before their tombstones do.
+    /// Removes tombstones and raises the table's resume floor. A client that resumes from before a removed tombstone
+    /// would miss the delete, so it must resync (I6). STREAM tables need no floor, because their rows expire on every
+    /// client before their tombstones do.
     fn purge_tombstones(
         &mut self,
         batch: &mut Batch,
@@ -326,7 +331,8 @@ impl Applier {
         Ok(purged(removed))
     }
 
-    /// Not durable: what comes back after a power cut is expired again.
+    /// Removes expired rows of a STREAM table. This needs no fsync: rows that reappear after a power failure expire
+    /// again.
     fn expire_stream(
         &mut self,
         batch: &mut Batch,
@@ -340,14 +346,14 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// The catalog that will be published, for changing it.
+    /// Returns the next catalog for modification, and marks it as changed.
     fn change_catalog(&mut self) -> &mut Catalog {
         self.catalog_changed = true;
         Arc::make_mut(&mut self.catalog)
     }
 }
 
-/// The answer to a command that has removed this many keys.
+/// Returns the result of a purge that removed `keys` keys. It is `Unfinished` if the purge reached its limit.
 fn purged(keys: usize) -> Applied {
     if keys < hot::PURGE_KEYS_MAX {
         Applied::Done

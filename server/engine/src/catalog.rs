@@ -1,5 +1,7 @@
-//! Namespaces, tables, views and topics in memory. A catalog is immutable: each change publishes a new one, so a statement that
-//! holds one sees the same tables from its first name to its last.
+//! The in-memory definitions of all namespaces, tables, views and topics.
+//!
+//! A catalog is immutable, and each change publishes a new one. A statement that holds a catalog therefore sees the
+//! same definitions from start to finish.
 
 mod topics;
 
@@ -17,23 +19,24 @@ pub use topics::TopicCatalog;
 
 use crate::error::Error;
 
-/// A table with all that is needed to read and write its rows.
+/// A table's definition, with everything that is needed to read and write its rows.
 #[derive(Clone, Debug)]
 pub struct Table {
     /// The current version.
     pub def: Arc<TableDef>,
-    /// Decodes rows of every version to the current one.
+    /// The layouts that decode rows of any version into the current version.
     pub layouts: Arc<Layouts>,
     /// Every version, oldest first; the last is `def`.
     pub history: Vec<Arc<TableDef>>,
-    /// Oldest first, also those that are being built.
+    /// The indexes, oldest first, including those that are being built.
     pub indexes: Vec<Arc<IndexDef>>,
-    /// Held shared by writes, exclusively by ALTER while it checks rows. All versions of a table share it.
+    /// A lock that writes hold shared, and that ALTER holds exclusively while it validates rows. All versions of a
+    /// table share it.
     pub(crate) gate: Arc<RwLock<()>>,
 }
 
 impl Table {
-    /// `history` is not empty and goes from the oldest version to the current one.
+    /// Creates a table from a non-empty `history`, ordered from the oldest version to the current one.
     fn new(history: Vec<Arc<TableDef>>, gate: Arc<RwLock<()>>) -> Self {
         let def = Arc::clone(history.last().expect("a table has at least one version"));
         let layouts = Arc::new(Layouts::new(
@@ -51,12 +54,12 @@ impl Table {
         }
     }
 
-    /// A table that never had another version.
+    /// Creates a table with a single version.
     pub(crate) fn of(def: TableDef) -> Self {
         Self::new(vec![Arc::new(def)], Arc::default())
     }
 
-    /// Whether the primary key or an index that is ready begins with the column.
+    /// Returns whether the column is the first column of the primary key or of a ready index.
     #[must_use]
     pub fn finds_by(&self, column: ColumnId) -> bool {
         let serves = |index: &Arc<IndexDef>| {
@@ -83,7 +86,7 @@ impl Table {
     }
 }
 
-/// Everything that has a name, at one moment.
+/// An immutable snapshot of all definitions.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     version: u64,
@@ -95,7 +98,7 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Rises with each change of the catalog, within one run of the server.
+    /// Returns a number that increases with each catalog change. It is not preserved across restarts.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version
@@ -106,7 +109,7 @@ impl Catalog {
         self.namespaces.get(name)
     }
 
-    /// In order of name.
+    /// Returns all namespaces, ordered by name.
     pub fn namespaces(&self) -> impl Iterator<Item = &Arc<NamespaceDef>> {
         self.namespaces.values()
     }
@@ -121,12 +124,12 @@ impl Catalog {
         self.numbers.get(&number)
     }
 
-    /// In order of namespace and name.
+    /// Returns all tables, ordered by namespace and name.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.tables.values()
     }
 
-    /// In order of name.
+    /// Returns the tables of a namespace, ordered by name.
     pub fn tables_in<'a>(
         &'a self,
         namespace: &'a Namespace,
@@ -139,12 +142,12 @@ impl Catalog {
         self.views.get(id)
     }
 
-    /// In order of namespace and name.
+    /// Returns all views, ordered by namespace and name.
     pub fn views(&self) -> impl Iterator<Item = &Arc<ViewDef>> {
         self.views.values()
     }
 
-    /// In order of name.
+    /// Returns the views of a namespace, ordered by name.
     pub fn views_in<'a>(
         &'a self,
         namespace: &'a Namespace,
@@ -157,14 +160,14 @@ impl Catalog {
         &self.topics
     }
 
-    /// Whether the table is there, unchanged.
+    /// Returns whether the table still exists and is unchanged.
     #[must_use]
     pub fn is_current(&self, table: &Arc<Table>) -> bool {
         self.table_by_number(table.def.number)
             .is_some_and(|known| Arc::ptr_eq(known, table))
     }
 
-    /// An index with its table.
+    /// Returns the index with this name, and its table.
     #[must_use]
     pub fn index<'a>(
         &'a self,
@@ -179,7 +182,7 @@ impl Catalog {
         })
     }
 
-    /// Whether a table or view has that name.
+    /// Returns whether a table or view has this name.
     #[must_use]
     pub fn is_taken(&self, id: &TableId) -> bool {
         self.tables.contains_key(id) || self.views.contains_key(id)
@@ -200,9 +203,9 @@ fn in_namespace<'a, T>(
         .map(|(_, thing)| thing)
 }
 
-/// Changes, made by apply on the copy that it will publish.
+/// Mutations, which `apply` makes to the copy that it publishes next.
 impl Catalog {
-    /// The catalog as it is stored.
+    /// Loads the catalog from the database.
     pub(crate) fn load(reader: &impl Reader) -> Result<Self, Error> {
         let mut catalog = Self {
             version: 1,
@@ -249,7 +252,7 @@ impl Catalog {
         self.namespaces.remove(name);
     }
 
-    /// A new table, or a new version of one.
+    /// Adds a table, or a new version of an existing table.
     pub(crate) fn put_table_version(&mut self, def: TableDef) {
         let table = match self.numbers.get(&def.number) {
             Some(older) => older.with_version(def),

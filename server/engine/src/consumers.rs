@@ -1,4 +1,4 @@
-//! What is in memory of the topics that have consumers: who waits, and who has which message.
+//! The in-memory state of topic consumers: the consumers that wait for messages, and the messages that each has leased.
 
 mod assignment;
 
@@ -18,37 +18,39 @@ pub(crate) use assignment::{Holder, Lanes};
 use crate::catalog::Catalog;
 use crate::error::Error;
 
-/// CONSUMEs of one socket that wait at a time: well below the statements that it runs at once, so that others find room.
+/// The maximum number of waiting CONSUME statements per connection. It is well below the connection's limit on
+/// concurrent statements, so that other statements can still run.
 const WAITS_MAX: usize = 64;
 
-/// A message on its way to a consumer.
+/// A message that is delivered to a consumer.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     pub partition: u16,
     pub message: Message,
-    /// How often the group has got it in this run, this time included.
+    /// The number of deliveries to this consumer group since the server started, including this one.
     pub attempt: u32,
-    /// Of the consumer group; `None` for a reader without a group.
+    /// The incarnation of the consumer group, or `None` for a consumer without a group.
     pub incarnation: Option<Incarnation>,
 }
 
-/// The desks of all topics.
+/// The consumer state of all topics.
 #[derive(Default)]
 pub(crate) struct Dispatch {
     desks: Mutex<BTreeMap<TopicNumber, Arc<Desk>>>,
     waits_have_ended: AtomicBool,
-    /// The number of the last worker.
+    /// The number that the next worker gets.
     workers: AtomicU64,
 }
 
-/// Where the consumers of one topic meet.
+/// The state that all consumers of one topic share.
 #[derive(Default)]
 pub(crate) struct Desk {
-    /// Rings whenever somebody may get a message that they could not get before.
+    /// A signal that a message may have become available.
     pub(crate) changed: Notify,
-    /// By group and partition. The writer never takes this lock, so messages may be read under it.
+    /// The assignments by consumer group and partition. The writer thread never takes this lock, so it may be held
+    /// while messages are read.
     pub(crate) lanes: Mutex<BTreeMap<(GroupName, u16), Lanes>>,
-    /// Counts the CONSUMEs, which begin with another partition each.
+    /// A count of CONSUME statements, used to rotate the partition that each starts with.
     pub(crate) turns: AtomicUsize,
 }
 
@@ -57,7 +59,7 @@ impl Dispatch {
         Arc::clone(self.desks.lock().entry(topic).or_default())
     }
 
-    /// After a commit that has changed these topics.
+    /// Wakes the waiting consumers of the topics that a commit changed.
     pub(crate) fn wake(&self, topics: &BTreeSet<TopicNumber>) {
         for topic in topics {
             if let Some(desk) = self.desks.lock().get(topic) {
@@ -66,7 +68,7 @@ impl Dispatch {
         }
     }
 
-    /// Forgets the topics that were dropped. After [`wake`](Self::wake), by which their consumers learn of it.
+    /// Removes the state of dropped topics. Call it after [`wake`](Self::wake), which is how their consumers find out.
     pub(crate) fn retain(&self, catalog: &Catalog) {
         let mut desks = self.desks.lock();
         if !desks.is_empty() {
@@ -97,7 +99,7 @@ impl Dispatch {
 }
 
 impl Desk {
-    /// Changes the lanes of a group in a partition, if it has any, and wakes who waits.
+    /// Modifies the assignment of a consumer group in a partition, if it has one, and wakes the waiting consumers.
     pub(crate) fn change<T>(
         &self,
         target: &ReportTarget,
@@ -127,10 +129,10 @@ impl Desk {
     }
 }
 
-/// A socket as a consumer. What it has taken goes to others when it is dropped.
+/// A WebSocket connection in its role as a consumer. Dropping it releases its leased messages to other consumers.
 pub struct Worker {
     number: u64,
-    /// Where it may have messages.
+    /// The topics in which it may hold leases.
     desks: Mutex<BTreeMap<TopicNumber, Arc<Desk>>>,
     /// The first incarnation from which it received messages, by topic name, group and partition.
     first_incarnations: Mutex<BTreeMap<(TableId, GroupName, u16), Incarnation>>,
@@ -138,12 +140,12 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// `None` is the worker that all HTTP requests are.
+    /// Returns the lease holder for a worker. `None` stands for all HTTP requests, which count as one worker.
     pub(crate) fn holder(worker: Option<&Self>) -> Holder {
         worker.map_or(Holder::Http, |worker| Holder::Socket(worker.number))
     }
 
-    /// Before it takes messages there.
+    /// Registers a topic, so that its leases are released on drop. Call it before taking messages from the topic.
     pub(crate) fn come_to(&self, topic: TopicNumber, desk: &Arc<Desk>) {
         self.desks.lock().insert(topic, Arc::clone(desk));
     }
@@ -158,7 +160,8 @@ impl Worker {
         }
     }
 
-    /// Whether it has received messages under these names from another incarnation than `current`.
+    /// Returns whether the worker has received messages for this topic, group and partition from an incarnation other
+    /// than `current`.
     pub(crate) fn used_other_group(
         &self,
         def: &TopicDef,
@@ -170,7 +173,7 @@ impl Worker {
         first.is_some() && first != current
     }
 
-    /// To be held by a CONSUME that waits.
+    /// Returns a semaphore permit that a waiting CONSUME must hold.
     pub(crate) fn begin_wait(&self) -> Result<SemaphorePermit<'_>, Error> {
         let permit = self.waits.try_acquire();
         permit.map_err(|_| Error::TooManyWaits { max: WAITS_MAX })

@@ -28,10 +28,10 @@ use crate::users::Users;
 use key_locks::KeyLocks;
 use snowflake_watermark::SnowflakeWatermark;
 
-/// Largest command in bytes. Keeps one statement from filling the log of a group.
+/// The maximum size of a command in bytes. It keeps a single statement from filling a group's log.
 pub const COMMAND_BYTES_MAX: usize = 16 << 20;
 
-/// The running domain core. [`close`](Self::close) it before the process ends.
+/// A running database engine. Call [`close`](Self::close) before the process exits.
 pub struct Engine {
     store: Store,
     pub(crate) published: Arc<Published>,
@@ -48,13 +48,13 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Loads what is stored, makes the data group's schemas equal to the catalog and starts the threads. Blocks.
+    /// Loads the stored state, reconciles the data group's schemas with the catalog and starts the threads. Blocks.
     pub fn open(store: Store, options: EngineOptions) -> Result<Arc<Self>, Error> {
         unclean_shutdown::begin(&store, options.durability, Timestamp::now())?;
         seq_gaps::leave_out(&store, Timestamp::now())?;
         let mut applier = Applier::load(&store)?;
         apply::reconcile(&mut applier, &store)?;
-        // Whoever drew an id wrote with it soon after.
+        // An id is written soon after it is generated, so the last commit usually bounds the ids that are in use.
         let last_change = Timestamp::from_unix_ms(applier.last_seq().unix_ms());
         let snowflake_watermark = SnowflakeWatermark::load(&store)?;
         let drawn_until = snowflake_watermark.get().max(last_change);
@@ -104,7 +104,7 @@ impl Engine {
         }))
     }
 
-    /// What exists at this moment.
+    /// Returns the current catalog.
     #[must_use]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.published.catalog()
@@ -115,31 +115,31 @@ impl Engine {
         &self.store
     }
 
-    /// A view of all rows that later commits do not change (I4).
+    /// Returns a consistent snapshot of all rows, which later commits do not affect (I4).
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.store.snapshot()
     }
 
-    /// What policies allow the users that were active last.
+    /// Returns the cache of policy filters for recently active users.
     #[must_use]
     pub fn permits(&self) -> &Arc<Permits> {
         &self.published.permits
     }
 
-    /// Live queries: connections, subscriptions and what they are told.
+    /// Returns the live query service, which manages connections and subscriptions.
     #[must_use]
     pub fn live(&self) -> &Arc<Live> {
         &self.live
     }
 
-    /// Flushes, compactions and storages.
+    /// Returns the cold tier, which runs flushes and compactions and manages storages.
     #[must_use]
     pub fn cold(&self) -> &ColdTier {
         &self.cold
     }
 
-    /// The number of the newest change.
+    /// Returns the sequence number of the newest change.
     pub fn last_seq(&self) -> Result<SeqId, Error> {
         let last = meta::LAST_SEQ.get(&self.snapshot(), &GroupId::LOCAL)?;
         Ok(last.unwrap_or_default())
@@ -150,8 +150,7 @@ impl Engine {
         &self.users
     }
 
-    /// Writes into the records of the accounts when they were used last. Call it from time to time, and before
-    /// [`close`](Self::close).
+    /// Writes the last-seen times to the account records. Call it periodically, and before [`close`](Self::close).
     pub async fn store_last_seen(&self) -> Result<(), Error> {
         self.live.note_seen();
         self.users.store_last_seen().await
@@ -162,18 +161,19 @@ impl Engine {
         &self.snowflakes
     }
 
-    /// Has `group` order the command; answers when it is applied and as durable as the options say (I12). Dropping the
-    /// future does not take the command back.
+    /// Proposes a command to `group`. Returns once it is applied and as durable as the options require (I12). Dropping
+    /// the future does not cancel the command.
     pub async fn propose(&self, group: GroupId, command: Command) -> Result<Applied, Error> {
         self.proposer.propose(group, command).await
     }
 
-    /// [`propose`](Self::propose) for rows, with the limit on commands.
+    /// Proposes a row write, after checking it against [`COMMAND_BYTES_MAX`].
     pub async fn write(&self, command: WriteCommand) -> Result<Applied, Error> {
         self.snowflake_watermark
             .cover(&*self.proposer, self.snowflakes.reached(), command.time)
             .await?;
-        // The answer is bounded as a result: a request id does not make a write too large, and neither do cold rows.
+        // The stored response of an idempotent request is already bounded by the result limits. Neither it nor the
+        // included cold rows count towards the size of a write.
         let answer_bytes = command
             .request
             .as_ref()
@@ -200,14 +200,15 @@ impl Engine {
         self.retention.run_now()
     }
 
-    /// Rows inserted, updated and deleted since the start.
+    /// Returns the number of rows inserted, updated and deleted since startup.
     #[must_use]
     pub fn rows_written(&self) -> u64 {
         self.rows_written.load(Ordering::Relaxed)
     }
 
-    /// Waits for exclusive use of these keys among conditional writes (I10), so that honest users of a hot key do not
-    /// meet conflicts. Take all keys of a statement in one call: a second call while a guard is held can deadlock.
+    /// Locks these keys against other conditional writes (I10), so that concurrent writers of a contended key queue up
+    /// instead of conflicting. Lock all keys of a statement in one call: a second call while a guard is held can
+    /// deadlock.
     pub async fn lock_keys<'a>(
         &self,
         keys: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,
@@ -215,32 +216,33 @@ impl Engine {
         self.locks.lock(keys).await
     }
 
-    /// Keeps ALTER from looking at the rows of `table` while a write is under way. Hold it from before the write is
-    /// proposed until it is answered. What the write has read before needs no gate: apply refuses another schema version.
+    /// Keeps ALTER from validating the rows of `table` while a write is in flight. Hold the guard from before the write
+    /// is proposed until it completes. Earlier reads need no lock, because `apply` rejects a write for another schema
+    /// version.
     pub async fn table_gate_read(&self, table: &Table) -> OwnedRwLockReadGuard<()> {
         Arc::clone(&table.gate).read_owned().await
     }
 
-    /// Waits for the writes that hold the gate and keeps others out, while ALTER checks rows and changes the schema.
+    /// Waits for writes in flight and blocks new ones, so that ALTER can validate rows and change the schema.
     pub async fn table_gate_write(&self, table: &Table) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&table.gate).write_owned().await
     }
 
-    /// False once a commit or sync has failed or the engine is closing.
+    /// Returns false once a commit or fsync has failed, or the engine is closing.
     #[must_use]
     pub fn is_accepting_writes(&self) -> bool {
         self.proposer.is_accepting()
     }
 
-    /// A setting kept in the database.
+    /// Returns a setting that is stored in the database.
     pub fn setting(&self, name: &str) -> Result<Option<String>, Error> {
         Ok(meta::SETTINGS
             .get(&self.store.snapshot(), name)?
             .map(|(_, value)| value))
     }
 
-    /// Ends the jobs, answers every command that waits, syncs and joins the threads. Blocks; later writes get
-    /// `ShuttingDown`. Idempotent.
+    /// Stops the jobs, completes all queued commands, fsyncs and joins the threads. Blocks, and is idempotent. Later
+    /// writes fail with `ShuttingDown`.
     pub fn close(&self) {
         self.indexer.close(|| self.cold.close());
         self.retention.close();

@@ -1,16 +1,16 @@
-//! Why the engine did not do what it was asked.
+//! The engine's error type, and its mapping to the error codes that clients see.
 
 use kalam_model::topic::TopicRejection;
 use kalam_model::{
     ApiKey, Applied, ErrorCode, Namespace, ProviderLink, QueryList, Role, TableId, UserId,
 };
 
-/// One error of the engine.
+/// An error from an engine operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Store(#[from] kalam_store::Error),
-    /// A commit or sync failed: nothing is written until the server is started again (I12).
+    /// A commit or fsync failed. No writes are accepted until the server is restarted (I12).
     #[error("the storage does not accept writes: {reason}")]
     StorageUnavailable { reason: String },
     #[error(
@@ -25,10 +25,10 @@ pub enum Error {
     WrongGroup(kalam_model::GroupId),
     #[error("the statement writes {bytes} bytes, one statement may write {bytes_max}")]
     StatementTooLarge { bytes: usize, bytes_max: usize },
-    /// Another writer was faster; read again and retry.
+    /// A concurrent write committed first. Read again and retry.
     #[error("changed by another request meanwhile")]
     Conflict,
-    /// A defect: this kind of command cannot have this answer.
+    /// A bug: this command cannot have this result.
     #[error("unexpected answer of a command: {0:?}")]
     UnexpectedAnswer(Box<Applied>),
 
@@ -120,7 +120,7 @@ pub enum Error {
     TooManyApiKeys,
     #[error("the time after EXPIRES has passed")]
     ExpiryPassed,
-    /// Never made, dropped, or with a wrong secret: one answer for all.
+    /// The key does not exist, was dropped or has the wrong secret. The error deliberately does not say which.
     #[error("invalid API key")]
     InvalidApiKey,
     #[error("the API key has expired")]
@@ -129,7 +129,8 @@ pub enum Error {
     ApiKeyEnded,
     #[error("weak password: {reason}")]
     WeakPassword { reason: &'static str },
-    /// Unknown user, wrong password, or an account that cannot sign in: one answer for all.
+    /// The user is unknown, the password is wrong or the account cannot sign in. The error deliberately does not say
+    /// which.
     #[error("invalid user name or password")]
     InvalidCredentials,
     #[error("too many failed logins: try again in {retry_after_s} s")]
@@ -151,7 +152,7 @@ impl From<kalam_segment::Error> for Error {
 }
 
 impl Error {
-    /// The message, with what a storage has answered.
+    /// Returns the message together with the storage's response, which only administrators may see.
     #[must_use]
     pub fn for_administrators(&self) -> String {
         self.of_files().map_or_else(
@@ -160,7 +161,7 @@ impl Error {
         )
     }
 
-    /// What went wrong with a file or a storage, if that is what did.
+    /// Returns the underlying file or storage error, if there is one.
     #[must_use]
     pub fn of_files(&self) -> Option<&kalam_segment::Error> {
         match self {
@@ -169,7 +170,7 @@ impl Error {
         }
     }
 
-    /// The code that a client sees.
+    /// Returns the error code that clients see.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -225,7 +226,7 @@ impl Error {
         }
     }
 
-    /// Seconds after which it makes sense to try again, for `Retry-After`.
+    /// Returns the number of seconds to wait before retrying, for the `Retry-After` header.
     #[must_use]
     pub fn retry_after_s(&self) -> Option<u64> {
         match self {

@@ -1,4 +1,5 @@
-//! Background work. What it finds out goes through propose like everything else.
+//! Background jobs: flush, compaction, index builds and retention. Jobs change rows and definitions only by proposing
+//! commands, like any other writer.
 
 mod cold_tier;
 mod indexer;

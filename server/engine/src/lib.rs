@@ -1,5 +1,5 @@
-//! The core of the server: it orders and applies commands, and owns the catalog, user accounts, live queries, topics and
-//! background jobs. It does not plan queries or handle HTTP.
+//! The core of the server: it orders and applies commands, and owns the catalog, user accounts, live queries, topics
+//! and background jobs. It does not plan queries or handle HTTP.
 //!
 //! Start reading at [`Engine`]. The modules are layers, listed from top to bottom. A module may use only the modules
 //! below it, and a test checks the code against this table.

@@ -1,14 +1,15 @@
-//! Live queries: from a committed change to everybody whose query's result it changes.
+//! Live queries: delivers each committed change to the subscriptions whose result it affects.
 //!
 //! ```text
-//! writer ─ commit ─> Router ─> Hub ─> Index: which feeds? ─> Feed: what does it mean? ─> queue of each subscriber
-//!                                                                                              │
-//! socket <─ frames ─ Conn <───────────────────────────── events ────────────────────────────────┘
-//!                      └── LoadJob: rows at a snapshot, what was missed
+//! writer ─ commit ─> router ─> feed index ─> matching feeds ─> queue of each subscriber
+//!                                                                        │
+//! socket <─ frames ─ Conn <─────────────────── events ───────────────────┘
+//!                     └── LoadJob: initial snapshot, missed changes
 //! ```
 //!
-//! A subscription joins its feed before it takes its snapshot, so that no change falls between the two (I6). Nothing
-//! here opens a socket: the server drives a [`Conn`] for each.
+//! A *feed* is one query on one slice, shared by all subscriptions to that query. A subscription joins its feed before
+//! it takes its snapshot, so that no change is missed between the two (I6). This module does no network I/O: the server
+//! crate drives one [`Conn`] per WebSocket.
 
 mod connection;
 mod encode;
@@ -49,12 +50,12 @@ use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 use crate::node_state::Published;
 
-/// Live queries of a node.
+/// The live query service of a node.
 pub struct Live {
     pub(crate) hub: Arc<Hub>,
     pub(crate) store: Store,
     pub(crate) published: Arc<Published>,
-    /// None: commits are routed where they are published.
+    /// The routing thread. Without one, commits are routed on the thread that publishes them.
     router: Option<Router>,
     served: OnceLock<Arc<Served>>,
 }
@@ -72,8 +73,8 @@ impl Live {
         }))
     }
 
-    /// Without a thread and an engine: whoever applies commands calls [`committed`](Self::committed) after each commit.
-    /// For simulations.
+    /// Creates a service without a thread or an engine, for simulations. The code that applies commands must call
+    /// [`committed`](Self::committed) after each commit.
     #[must_use]
     pub fn detached(store: Store, applier: &Applier) -> Arc<Self> {
         let published = Arc::new(Published::new(applier.catalog(), applier.last_seq()));
@@ -86,7 +87,7 @@ impl Live {
         })
     }
 
-    /// Lets administrators subscribe to tables that the server fills: `system.*`. Only the first call counts.
+    /// Registers the `system.*` tables that administrators can subscribe to. Only the first call has an effect.
     pub fn serve(
         &self,
         tables: impl IntoIterator<Item = ServedTable>,
@@ -97,13 +98,13 @@ impl Live {
         Ok(())
     }
 
-    /// The table of `system` with that name, if one can subscribe to it.
+    /// Returns the system table with this name, if it supports subscriptions.
     #[must_use]
     pub fn served_table(&self, name: &str) -> Option<Arc<Table>> {
         self.served.get()?.table(name).map(Arc::clone)
     }
 
-    /// A connection that somebody opened.
+    /// Registers a newly opened connection.
     #[must_use]
     pub fn connect(
         self: &Arc<Self>,
@@ -114,7 +115,7 @@ impl Live {
         Conn::new(Arc::clone(self), peer, Arc::clone(options), now)
     }
 
-    /// Lets the applier collect what subscribers are to learn of its next commit. Hold the guard until
+    /// Tells the applier which tables' changes to collect in its next commit. Hold the guard until
     /// [`committed`](Self::committed) has returned.
     pub fn begin_commit<'a>(&'a self, applier: &mut Applier) -> CommitGuard<'a> {
         let watched = self.hub.begin_commit();
@@ -122,7 +123,7 @@ impl Live {
         CommitGuard { _watched: watched }
     }
 
-    /// Publishes a commit: after it, never before. Does not block (I7).
+    /// Publishes a commit. Call it only after the commit has succeeded. It never blocks (I7).
     pub fn committed(&self, mut effects: Effects) {
         let committed = Committed::take(&mut effects);
         let users = effects.users.clone();
@@ -139,7 +140,7 @@ impl Live {
         self.published.catalog()
     }
 
-    /// What a subscriber whose table has changed is told, if it cannot go on with it.
+    /// Returns the error for a subscriber whose table was dropped, or is no longer readable after a change.
     pub(crate) fn lost_right(
         &self,
         feed: &Feed,
@@ -159,13 +160,13 @@ impl Live {
         })
     }
 
-    /// Every subscription, for those who may see them.
+    /// Returns all subscriptions. The caller must check permissions.
     #[must_use]
     pub fn list(&self) -> Vec<LiveInfo> {
         self.listed(|_| true)
     }
 
-    /// The subscriptions of one user.
+    /// Returns the subscriptions of one user.
     #[must_use]
     pub fn list_of(&self, user: &UserId) -> Vec<LiveInfo> {
         self.listed(|subscriber| subscriber == user)
@@ -186,7 +187,7 @@ impl Live {
         members.iter().filter_map(info).collect()
     }
 
-    /// Every connection.
+    /// Returns all connections.
     #[must_use]
     pub fn sessions(&self) -> Vec<SessionInfo> {
         let mut found = Vec::new();
@@ -208,19 +209,19 @@ impl Live {
         found
     }
 
-    /// Whoever is connected counts as seen when the connection was heard last.
+    /// Records each connected user as last seen when their connection last received a frame.
     pub fn note_seen(&self) {
         self.hub
             .visit_connections(|_, connected| self.hub.note_seen(connected));
     }
 
-    /// Ends a subscription; false if there is none of that id.
+    /// Terminates a subscription. Returns false if there is none with this id.
     #[must_use]
     pub fn kill(&self, live_id: &str) -> bool {
         self.hub.kill(live_id)
     }
 
-    /// Closes a connection, if it is still there.
+    /// Closes a connection, if it still exists.
     pub fn kill_session(&self, session_id: &str) {
         let wanted = session_id.parse().ok();
         self.hub.visit_connections(|number, connected| {
@@ -230,13 +231,13 @@ impl Live {
         });
     }
 
-    /// Open connections.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn connections(&self) -> usize {
         self.hub.connections()
     }
 
-    /// Subscriptions of all connections.
+    /// Returns the number of subscriptions on all connections.
     #[must_use]
     pub fn subscriptions(&self) -> usize {
         self.hub.subscriptions()
@@ -252,7 +253,7 @@ impl Live {
     }
 }
 
-/// A row of `system.live`.
+/// Builds a row of `system.live`.
 fn live_info(feed: &Feed, subscriber: &Subscriber, user: &UserId, queue: &ConnQueue) -> LiveInfo {
     let table = &feed.table().def.id;
     LiveInfo {
@@ -274,7 +275,7 @@ fn live_info(feed: &Feed, subscriber: &Subscriber, user: &UserId, queue: &ConnQu
     }
 }
 
-/// A commit is under way; see [`Live::begin_commit`].
+/// A guard that is held during a commit. See [`Live::begin_commit`].
 pub struct CommitGuard<'a> {
     _watched:
         parking_lot::RwLockReadGuard<'a, Arc<std::collections::BTreeSet<kalam_model::TableNumber>>>,

@@ -1,4 +1,5 @@
-//! What readers see without asking the database: the catalog, the accounts in use, and when those were used last.
+//! The in-memory state that a node's components share, and that each commit updates. It lets readers get the catalog
+//! and accounts without reading the database, and wakes the consumers and jobs that a commit concerns.
 
 mod cold_tier_inbox;
 mod last_seen;
@@ -23,6 +24,7 @@ use cold_tier_inbox::ColdNews;
 use last_seen::Seen;
 use user_cache::UserCache;
 
+/// The shared in-memory state of a node. [`publish`](Self::publish) applies the effects of a commit to it.
 pub(crate) struct Published {
     catalog: ArcSwap<Catalog>,
     pub(crate) users: UserCache,
@@ -30,11 +32,12 @@ pub(crate) struct Published {
     pub(crate) seen: Seen,
     pub(crate) cold: ColdNews,
     pub(crate) topics: Dispatch,
-    /// Wakes the thread that builds and sweeps indexes.
+    /// The channel that wakes the index thread.
     pub(crate) indexer: OnceLock<SyncSender<()>>,
-    /// The newest row of each STREAM table that got rows since the start. Lets the retention job leave idle tables alone.
+    /// The newest seq of each STREAM table that has received rows since startup. It lets the retention job skip idle
+    /// tables.
     streams: Mutex<BTreeMap<TableNumber, SeqId>>,
-    /// What earlier runs left in a STREAM table is not newer.
+    /// The last seq at startup, which bounds all STREAM rows written before it.
     started_at: SeqId,
 }
 
@@ -57,14 +60,14 @@ impl Published {
         self.catalog.load_full()
     }
 
-    /// If its queue is full, the thread is going to look anyway.
+    /// Wakes the index thread. A full channel means that a wake-up is already pending.
     pub(crate) fn wake_indexer(&self) {
         if let Some(indexer) = self.indexer.get() {
             let _ = indexer.try_send(());
         }
     }
 
-    /// The table has no row after this.
+    /// Returns an upper bound on the seqs of a STREAM table's rows.
     pub(crate) fn newest_in_stream(&self, table: TableNumber) -> SeqId {
         self.streams
             .lock()
@@ -73,7 +76,8 @@ impl Published {
             .unwrap_or(self.started_at)
     }
 
-    /// After the commit, before its commands are answered: whoever got an answer sees what it did.
+    /// Publishes the effects of a commit. Call it after the commit and before its commands return, so that a caller
+    /// always sees its own changes.
     pub(crate) fn publish(&self, effects: Effects) {
         let concerns_cold_tier =
             effects.catalog.is_some() || effects.has_file_work || !effects.grown.is_empty();

@@ -1,17 +1,17 @@
 //! The settings that an engine is opened with.
 
-/// How an engine runs.
+/// The configuration of an engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
     pub durability: Durability,
-    /// Number of this server inside ids, below 1,024.
+    /// The node number that is embedded in snowflake ids. It must be below 1,024.
     pub node: u16,
-    /// How long the answers of requests with an id are kept.
+    /// How long the responses of idempotent requests (requests with an id) are kept.
     pub request_retention_hours: u32,
     pub audit_retention_days: u32,
-    /// How long a dropped user can be restored; then the rows go.
+    /// How long a dropped user can be restored. After that, the user's rows are purged.
     pub user_retention_days: u32,
-    /// How long the file of a segment stays after another has replaced it.
+    /// How long a segment file is kept after another segment has replaced it.
     pub keep_replaced_hours: u32,
 }
 
@@ -28,12 +28,12 @@ impl Default for EngineOptions {
     }
 }
 
-/// When a write is answered.
+/// The point at which a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// After its fsync.
+    /// After it is fsynced.
     Sync,
-    /// After the operating system has it; fsync follows within the window. A power cut may lose that much, the death of
-    /// the process nothing.
+    /// After it is handed to the operating system. An fsync follows within the window. A power failure can lose the
+    /// writes of that window, but a process crash loses none.
     Relaxed { window_ms: u32 },
 }

@@ -1,7 +1,8 @@
-//! What the policies of a table mean for one caller in one snapshot (I16).
+//! Row-level security: evaluates a table's policies for one caller in one snapshot, which yields a `PolicyFilter`
+//! (I16).
 //!
-//! A user's memberships are read once and kept, for all tables, statements and subscriptions. `apply` notes for each user when
-//! they changed last, so one read tells whether what is kept is that of the snapshot.
+//! A user's memberships are read once and cached for all tables, statements and subscriptions. `apply` records when
+//! each user's memberships last changed, so a single read shows whether a cached value is valid for a snapshot.
 
 mod memberships;
 
@@ -22,19 +23,19 @@ use crate::apply::membership_changes::changed_at;
 use crate::catalog::{Catalog, Table};
 use crate::error::Error;
 
-/// Memory of each cache. A user with 200 rooms takes 7 KB.
+/// The memory limit of each cache. A user who is a member of 200 chat rooms takes 7 KB.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
 
-/// Sizes the tables of the caches at first; they grow.
+/// The initial capacity of each cache. The caches grow beyond it.
 const CACHE_ENTRIES: usize = 1_024;
 
-/// The permits and memberships of the users that were active last.
+/// The cached policy filters and memberships of recently active users.
 pub struct Permits {
     permits: Kept<(UserId, TableNumber, u32, Purpose), Option<Arc<Permit>>>,
     members: Kept<(UserId, MemberQuery, DataType), ValueSet>,
 }
 
-/// One caller at one moment. The catalog is not older than the snapshot.
+/// The permissions of one caller in one snapshot. The catalog must be at least as new as the snapshot.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
     pub permits: &'a Permits,
@@ -53,8 +54,8 @@ impl Permits {
 }
 
 impl Rights<'_> {
-    /// Reads the caller's slice of a table, as far as its policies allow: the scope comes with the permit (I8, I16). `now` decides
-    /// which rows of a STREAM table have expired.
+    /// Returns a reader for the caller's slice of a table, restricted by the table's policies. The scope and the policy
+    /// filter are always applied together (I8, I16). `now` determines which rows of a STREAM table have expired.
     pub async fn reader(self, table: &Table, now: Timestamp) -> Result<SliceReader, Error> {
         let hidden = |_| Error::TableNotFound(table.def.id.clone());
         let scope = self.caller.may_read(&table.def).map_err(hidden)?;
@@ -63,7 +64,7 @@ impl Rights<'_> {
         Ok(reader.within(self.permit(&table.def, Purpose::Read).await?))
     }
 
-    /// `None` admits every row.
+    /// Returns the caller's policy filter for a table, or `None` if all rows are allowed.
     pub async fn permit(
         self,
         table: &TableDef,
@@ -82,7 +83,7 @@ impl Rights<'_> {
         Ok(self.permits.permits.keep(key, as_of, permit, bytes))
     }
 
-    /// The same inside a transaction, whose own memberships count.
+    /// Returns the policy filter inside a transaction, taking the transaction's own membership changes into account.
     pub async fn permit_with(
         self,
         table: &TableDef,
@@ -102,7 +103,7 @@ impl Rights<'_> {
         Ok(Some(Arc::new(Permit::new(rules, columns))))
     }
 
-    /// The newest change of a membership on which the caller's permit depends.
+    /// Returns the seq of the last change to a membership on which the caller's policy filter depends.
     pub fn changed_at(self, table: &TableDef, purpose: Purpose) -> Result<SeqId, Error> {
         let mut newest = SeqId::ZERO;
         for query in table.member_queries(purpose) {
@@ -111,8 +112,8 @@ impl Rights<'_> {
         Ok(newest)
     }
 
-    /// `None` if the condition fails for this user whatever the row. A row on which it fails is not admitted: an error would tell
-    /// of that row.
+    /// Builds the rule for one policy condition. Returns `None` if no row can satisfy it for this user. A row on which
+    /// the condition raises an error is hidden, because the error would reveal that row.
     async fn rule(
         self,
         table: &TableDef,
@@ -168,17 +169,18 @@ impl Rights<'_> {
     }
 }
 
-/// For each key its newest value.
+/// A cache that holds the newest version of each key's value.
 struct Kept<K, V>(Cache<K, Entry<V>, ByBytes>);
 
 #[derive(Clone)]
 struct Entry<V> {
-    /// The newest change of memberships that the value has.
+    /// The seq of the last membership change that the value reflects.
     as_of: SeqId,
     value: V,
     bytes: usize,
 }
 
+/// The cache weighter that measures entries in bytes.
 #[derive(Clone)]
 struct ByBytes;
 
@@ -203,7 +205,8 @@ impl<K: Eq + Hash, V: Clone> Kept<K, V> {
         (entry.as_of == as_of).then_some(entry.value)
     }
 
-    /// Gives the value that all share, which is another's if that was faster.
+    /// Caches a value and returns the shared instance, which is another thread's if that thread cached the same version
+    /// first.
     fn keep(&self, key: K, as_of: SeqId, value: V, bytes: usize) -> V {
         match self.0.get(&key) {
             Some(known) if known.as_of == as_of => return known.value,

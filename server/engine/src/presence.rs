@@ -1,6 +1,8 @@
-//! Rows that end with the socket that inserted them: those of STREAM tables with `ON_DISCONNECT='DELETE'`.
+//! Presence rows: rows of STREAM tables with `ON_DISCONNECT='DELETE'`, which are deleted when the WebSocket connection
+//! that inserted them closes.
 //!
-//! Which rows a socket has is known in memory only. No socket outlives its server, so a start ends all such rows.
+//! The rows of each connection are tracked in memory only. No connection survives a restart, so all such rows are
+//! expired at startup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -18,20 +20,21 @@ use crate::consumers::Worker;
 use crate::engine::Engine;
 use crate::error::Error;
 
-/// Rows that one command deletes.
+/// The number of rows that one command deletes.
 const DELETED_AT_ONCE: usize = 1_024;
 
-/// Others may delete the same rows or alter the table meanwhile. What stays ends with its TTL.
+/// The number of attempts per delete, because others may delete the same rows or alter the table concurrently. Rows
+/// that remain expire with their TTL.
 const TRIES_MAX: usize = 8;
 
 /// A slice, and the [author](Author) of rows in it.
 type Inserted = (TableNumber, Scope, Option<UserId>);
 
-/// The rows of one socket, which are deleted when it is dropped, and the messages that it has taken.
+/// The presence rows and topic leases of one connection. Dropping it deletes the rows and releases the leases.
 pub struct Presence {
     engine: Arc<Engine>,
     runtime: Handle,
-    /// No more than the socket inserts within one TTL.
+    /// The seqs of the connection's rows. It holds at most the rows inserted within one TTL.
     rows: Mutex<BTreeMap<Inserted, BTreeSet<SeqId>>>,
     worker: Worker,
     id: OnceLock<i64>,
@@ -55,7 +58,7 @@ impl Presence {
         })
     }
 
-    /// Identifies the socket, also among those of earlier runs of the server.
+    /// Returns an id for the connection that is unique across restarts.
     #[must_use]
     pub fn id(&self) -> i64 {
         *self
@@ -63,13 +66,14 @@ impl Presence {
             .get_or_init(|| self.engine.snowflakes().next(Timestamp::now()))
     }
 
-    /// The socket as a consumer of topics.
+    /// Returns the connection's identity as a topic consumer.
     #[must_use]
     pub const fn worker(&self) -> &Worker {
         &self.worker
     }
 
-    /// [`Engine::write`] in a task of its own: rows that are written while the socket ends go too.
+    /// Runs [`Engine::write`] in a separate task, so that rows that are written while the connection closes are deleted
+    /// too.
     pub async fn write(self: Arc<Self>, command: WriteCommand) -> Result<Applied, Error> {
         let written = self.runtime.clone().spawn(async move {
             let applied = self.engine.write(command.clone()).await?;
@@ -176,9 +180,9 @@ async fn delete(
 }
 
 impl Engine {
-    /// Ends the rows that sockets of the last run have left. Call it before the first socket opens.
+    /// Expires the presence rows that were left from before the restart. Call it before the first connection opens.
     ///
-    /// It makes a new version of each such table, so that subscribers who resume load anew.
+    /// It creates a new version of each such table, so that subscribers that resume get a resync.
     pub async fn end_presence(&self) -> Result<(), Error> {
         let tables = Vec::from_iter(
             self.catalog()

@@ -1,5 +1,7 @@
-//! Orders commands. On a single node one thread does: it takes every command that waits, applies each in its own
-//! savepoint of one batch, commits the batch with one fsync, and answers them all.
+//! The [`Proposer`] trait, through which every command is ordered and applied.
+//!
+//! The single-node implementation, [`LocalProposer`], uses group commit. One thread takes all queued commands, applies
+//! each in its own savepoint of one batch, commits the batch with a single fsync and then returns all results.
 
 mod local;
 mod sync_timer;
@@ -15,15 +17,16 @@ use crate::error::Error;
 pub(crate) use local::LocalOptions;
 pub use local::LocalProposer;
 
-/// The answer to a command, when it comes.
+/// The future result of a proposed command.
 pub type Proposing<'a> = Pin<Box<dyn Future<Output = Result<Applied, Error>> + Send + 'a>>;
 
-/// Has a group order a command and answers when it is applied and durable. Dropping the future does not take the command
-/// back.
+/// The interface for submitting a command to a group. `propose` returns once the command is applied and durable.
+/// Dropping the future does not cancel the command.
 pub trait Proposer: Send + Sync {
     fn propose(&self, group: GroupId, command: Command) -> Proposing<'_>;
 }
 
+/// Converts any result other than `Done` into an error.
 pub(crate) fn done(applied: Applied) -> Result<(), Error> {
     match applied {
         Applied::Done => Ok(()),
@@ -31,7 +34,7 @@ pub(crate) fn done(applied: Applied) -> Result<(), Error> {
     }
 }
 
-/// An answer that the caller has no words of its own for.
+/// Converts a result that the caller does not handle itself into an error.
 pub(crate) fn unexpected(applied: Applied) -> Error {
     match applied {
         Applied::Rejected(Rejection::NeededByPolicy { policy, table }) => {
@@ -41,7 +44,7 @@ pub(crate) fn unexpected(applied: Applied) -> Error {
     }
 }
 
-/// Whether writes are accepted, shared by all threads that write.
+/// The state that decides whether writes are accepted, shared by all threads that write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health {
     state: Arc<RwLock<State>>,
@@ -53,7 +56,8 @@ enum State {
     Accepting,
     Closing,
     DiskFull,
-    /// A commit or sync has failed: what the disk holds is not known, so nothing more may be promised (I12).
+    /// A commit or fsync has failed. The contents of the disk are unknown, so no further write can be acknowledged
+    /// (I12).
     Failed {
         reason: String,
     },
@@ -71,7 +75,8 @@ impl Health {
         }
     }
 
-    /// Like [`check`](Self::check), for the writer itself, which still serves what waits while the engine closes.
+    /// Works like [`check`](Self::check), but succeeds while the engine is closing, because the writer thread still
+    /// applies the queued commands then.
     pub(crate) fn check_failure(&self) -> Result<(), Error> {
         match self.check() {
             Err(Error::ShuttingDown) => Ok(()),
@@ -79,7 +84,7 @@ impl Health {
         }
     }
 
-    /// The first failure stays.
+    /// Records a storage failure. Only the first failure is kept.
     pub(crate) fn fail(&self, error: &kalam_store::Error) {
         let mut state = self.state.write();
         if matches!(*state, State::Accepting | State::Closing) {

@@ -1,14 +1,14 @@
-//! Topics as calls: their definitions, what workers report, and how far their groups are.
+//! The `Engine` methods for topics: DDL, consuming, acknowledging and the status of consumer groups.
 //!
 //! ```text
 //! apply ─ one commit: rows, messages ─> store <─ acknowledgements ─ apply
 //!   │                                     │                           ^
-//!   └─ wakes ─> consume ─> Lanes: whose turn is it? ─> worker ─ ACK ──┘
+//!   └─ wakes ─> consume ─> assignment and leases ─> worker ─── ACK ───┘
 //! ```
 //!
-//! The store alone says which messages there are and which are acknowledged. Who has which is known in memory only
-//! ([`crate::consumers`]), so a start gives out again whatever is not acknowledged. Nothing here has a thread or a timer: a consumer that
-//! waits does the work when it is woken.
+//! The database is the source of truth for which messages exist and which are acknowledged. Leases are kept in memory
+//! only (in the `consumers` module), so every unacknowledged message is redelivered after a restart. There is no thread
+//! or timer: a waiting consumer does the work when it is woken.
 
 mod access_control;
 mod acknowledge;
@@ -33,36 +33,37 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::propose::{done, unexpected};
 
-/// How many messages a topic has, and how far its groups are.
+/// The message count of a topic, and the progress of its consumer groups.
 #[derive(Clone, Debug, Default)]
 pub struct TopicStatus {
     pub messages: u64,
     pub groups: BTreeMap<GroupName, GroupStatus>,
 }
 
-/// Of all partitions together.
+/// The progress of a consumer group, summed over all partitions.
 #[derive(Clone, Debug, Default)]
 pub struct GroupStatus {
-    /// Messages that are not acknowledged.
+    /// The number of unacknowledged messages.
     pub lag: u64,
-    /// When the oldest of them was written.
+    /// The time at which the oldest unacknowledged message was written.
     pub oldest_at: Option<Timestamp>,
     pub in_flight: usize,
     pub missed: u64,
     pub skipped: u64,
-    /// The lowest offset that is not acknowledged, of each partition in which the group has begun.
+    /// The lowest unacknowledged offset in each partition that the group has joined.
     pub positions: BTreeMap<u16, u64>,
 }
 
 impl Engine {
-    /// The topic of that name.
+    /// Returns the topic with this name.
     pub fn topic(&self, id: &TableId) -> Result<Arc<TopicDef>, Error> {
         let topic = self.catalog().topics().get(id).cloned();
         topic.ok_or_else(|| not_found(id))
     }
 
-    /// `def.revision` is 1 for a new topic, which gets its number here. Else it is one more than that of the definition which
-    /// it was made from; if another statement was faster: `Conflict`.
+    /// Creates or alters a topic. `def.revision` must be 1 for a new topic, which is assigned its number here.
+    /// Otherwise it must be one above the revision that it was derived from. Fails with `Conflict` if another statement
+    /// altered the topic first.
     pub async fn put_topic(&self, def: TopicDef) -> Result<(), Error> {
         let namespace = def.id.namespace.clone();
         let topic = Box::new(def);
@@ -81,7 +82,7 @@ impl Engine {
         }
     }
 
-    /// Removes the topic with its messages and groups.
+    /// Drops the topic with its messages and consumer groups.
     pub async fn drop_topic(&self, def: &TopicDef) -> Result<(), Error> {
         let (id, number) = (def.id.clone(), def.number);
         match self.meta(MetaCommand::DropTopic { id, number }).await? {
@@ -94,7 +95,7 @@ impl Engine {
         self.topic_command(def, TopicCommand::Clear).await
     }
 
-    /// Removes what has expired by this definition, without waiting for the job that does.
+    /// Removes the messages that have expired under this definition, without waiting for the retention job.
     pub async fn expire_messages(&self, def: &TopicDef) -> Result<(), Error> {
         let before = def.kept_from(Timestamp::now());
         let command = Command::Topic {
@@ -135,7 +136,8 @@ impl Engine {
                 let oldest = topic::heads(&snapshot, partition, position.next, 1)?.pop();
                 let in_flight = desk.in_flight(&position.group, partition.index);
                 let group = status.groups.entry(position.group).or_default();
-                // A group that began after a purge does not know which offsets ahead of it are empty.
+                // A group that joined after a purge does not know which offsets ahead of it are empty, so the lag is
+                // capped.
                 group.lag += (extent.end - position.next - position.ahead).min(extent.messages);
                 let times = [group.oldest_at, oldest.map(|head| head.at)];
                 group.oldest_at = times.into_iter().flatten().min();
@@ -148,7 +150,8 @@ impl Engine {
         Ok(status)
     }
 
-    /// Has consumers answered with what there is, from now on: a server that stops waits for its statements.
+    /// Makes all current and future CONSUME statements return without waiting, because a graceful shutdown waits for
+    /// running statements.
     pub fn end_waits_for_messages(&self) {
         self.published.topics.end_waits();
     }

@@ -1,7 +1,7 @@
-//! Accounts: who exists, who may sign in, and the refresh tokens of those who have.
+//! User accounts and authentication by password, API key, OIDC identity or refresh token.
 //!
-//! Records are read from the database when they are asked for and cached; nothing here grows with the number of users.
-//! Access tokens and their signatures belong to the server.
+//! Account records are read from the database on demand and cached, so memory use does not grow with the number of
+//! users. Access tokens and their signatures are handled by the server crate.
 
 mod api_key;
 mod client_network;
@@ -30,20 +30,20 @@ use client_network::Network;
 use lockout::Lockout;
 use password::Passwords;
 
-/// The account that the first start makes.
+/// The account that is created on the first start.
 pub const ROOT: &str = "root";
 
-/// Tries of a change to an account when others change it at the same time.
+/// The number of attempts to update an account that is being changed concurrently.
 const CHANGE_TRIES_MAX: u32 = 8;
 
-/// Accounts that one command writes: others write between two commands.
+/// The number of last-seen times per command. Other writes can commit between two commands.
 const SEEN_AT_ONCE: usize = 1_000;
 
-/// How a new account signs in. Its `Debug` form shows no password.
+/// The sign-in method of a new account. Its `Debug` output hides the password.
 #[derive(Clone)]
 pub enum Credential {
     Password(String),
-    /// Identity of an external provider, as JSON.
+    /// The identity at an external provider, as JSON.
     OAuth(Option<String>),
     Internal,
 }
@@ -58,7 +58,7 @@ impl std::fmt::Debug for Credential {
     }
 }
 
-/// An account to be made.
+/// An account to be created.
 #[derive(Clone, Debug)]
 pub struct NewUser {
     pub id: UserId,
@@ -67,11 +67,11 @@ pub struct NewUser {
     pub credential: Credential,
 }
 
-/// What ALTER USER changes. Its `Debug` form shows no password.
+/// A change made by ALTER USER. Its `Debug` output hides the password.
 #[derive(Clone)]
 pub enum UserChange {
     Password(String),
-    /// Identity at an OIDC provider, as JSON.
+    /// The identity at an OIDC provider, as JSON.
     OAuth(String),
     Role(Role),
     Email(Option<String>),
@@ -92,7 +92,7 @@ impl std::fmt::Debug for UserChange {
     }
 }
 
-/// The accounts of the server.
+/// The service that manages and authenticates user accounts.
 pub struct Users {
     store: Store,
     proposer: Arc<LocalProposer>,
@@ -116,24 +116,25 @@ impl Users {
         })
     }
 
-    /// The account, deleted ones included. From memory if it was asked for lately.
+    /// Returns the account, even if it is deleted. Recently used accounts are served from the cache.
     pub fn get(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
         self.published
             .users
             .get_or_load(id, || Ok(meta::USERS.get(&self.store.snapshot(), id)?))
     }
 
-    /// The account, unless it does not exist or is deleted.
+    /// Returns the account, unless it does not exist or is deleted.
     pub fn active(&self, id: &UserId) -> Result<Option<Arc<UserRecord>>, Error> {
         Ok(self.get(id)?.filter(|user| user.deleted_at.is_none()))
     }
 
-    /// Up to `limit` accounts after `after`, in order of name, deleted ones included.
+    /// Returns up to `limit` accounts after `after`, ordered by name and including deleted ones.
     pub fn page(&self, after: Option<&UserId>, limit: usize) -> Result<Vec<UserRecord>, Error> {
         Ok(meta::USERS.page(&self.store.snapshot(), after, limit)?)
     }
 
-    /// Makes `root` if it is not there. Without a password it draws one and returns it, this once.
+    /// Creates `root` if it does not exist. If no password is given, generates one and returns it. It cannot be
+    /// retrieved later.
     pub async fn first_start(
         &self,
         password: Option<String>,
@@ -162,17 +163,18 @@ impl Users {
         Ok(drawn)
     }
 
-    /// False before the first start, and in a database that was recovered from its segments.
+    /// Returns false before the first start, and in a database that was recovered from its segments.
     pub fn has_root(&self) -> Result<bool, Error> {
         Ok(self.get(&root())?.is_some())
     }
 
-    /// Fails if the name is taken, also by a deleted account.
+    /// Creates an account. Fails if the name is taken, even by a deleted account.
     pub async fn create(&self, user: NewUser, now: Timestamp) -> Result<Arc<UserRecord>, Error> {
         self.create_with(user, None, now).await
     }
 
-    /// Like [`create`](Self::create), with the impersonation clause of a service account if the statement has one.
+    /// Works like [`create`](Self::create), and also applies the statement's impersonation clause for a service
+    /// account.
     pub async fn create_with(
         &self,
         user: NewUser,
@@ -285,7 +287,7 @@ impl Users {
         }
     }
 
-    /// A change after which the account's tokens stay valid.
+    /// Makes a change that leaves the account's tokens valid.
     async fn set(
         &self,
         id: &UserId,
@@ -301,8 +303,8 @@ impl Users {
         .await
     }
 
-    /// Soft: the account cannot sign in and its tokens end. Its name stays taken for ever, its rows stay until the
-    /// retention job purges them.
+    /// Soft-deletes an account, which blocks sign-in and revokes its tokens. Its name stays taken permanently, and its
+    /// rows remain until the retention job purges them.
     pub async fn drop(&self, id: &UserId, now: Timestamp) -> Result<(), Error> {
         self.update(id, |user| {
             require_active(user)?;
@@ -318,7 +320,8 @@ impl Users {
         .map(drop)
     }
 
-    /// Undoes [`drop`](Self::drop) as long as the rows are there; the old password holds again, old tokens do not.
+    /// Undoes [`drop`](Self::drop), unless the account has been purged. The old password is valid again, but old tokens
+    /// are not.
     pub async fn restore(&self, id: &UserId, now: Timestamp) -> Result<Arc<UserRecord>, Error> {
         self.update(id, |user| {
             if user.purged_at.is_some() {
@@ -334,8 +337,8 @@ impl Users {
         .await
     }
 
-    /// Signs in by password, `from` an address. Takes the time of one password hash also for unknown names. Repeated
-    /// failures lock the address out of the name for a while, whether that exists or not.
+    /// Authenticates a password from the IP address `from`. An unknown name also takes the time of one password hash.
+    /// Repeated failures temporarily lock the address out of the name, whether or not the account exists.
     pub async fn verify_password(
         &self,
         id: &UserId,
@@ -346,7 +349,8 @@ impl Users {
         let from = Network::from(from);
         self.lockout.check(id, from, now)?;
         if password::is_too_long(password) {
-            // No guess, since nobody has such a password, and no work: it must not lock anybody out.
+            // No account can have such a password, so this is not a guess. It costs no work and must not cause a
+            // lockout.
             return Err(Error::InvalidCredentials);
         }
         let user = self.active(id)?;
@@ -355,7 +359,7 @@ impl Users {
             Authentication::OAuth { .. } | Authentication::Internal => None,
         });
         let matches = self.passwords.verify(id, hash, password, from).await?;
-        // Guesses that were under way when others led to a lock learn nothing.
+        // Check again, so that guesses that were in flight when the lockout began reveal nothing.
         self.lockout.check(id, from, now)?;
         match (user, matches) {
             (Some(user), true) => {
@@ -370,12 +374,12 @@ impl Users {
         }
     }
 
-    /// The account was used.
+    /// Records that the account was used.
     pub fn saw(&self, id: &UserId, now: Timestamp) {
         self.published.seen.note(id, now);
     }
 
-    /// When the account was used last, to the minute.
+    /// Returns when the account was last used, to the minute.
     #[must_use]
     pub fn last_seen(&self, user: &UserRecord) -> Option<Timestamp> {
         self.published.seen.last(&user.id).max(user.last_seen)
@@ -391,19 +395,19 @@ impl Users {
         Ok(())
     }
 
-    /// Failed logins with this name, and until when somebody is locked out of it.
+    /// Returns the failed logins for this name, and when its last lockout expires.
     #[must_use]
     pub fn login_state(&self, id: &UserId, now: Timestamp) -> LoginState {
         self.lockout.state(id, now)
     }
 
-    /// Checks a new password and gives its Argon2id hash in PHC form.
+    /// Validates a new password and returns its Argon2id hash as a PHC string.
     pub async fn hash_password(&self, id: &UserId, password: String) -> Result<String, Error> {
         password::check(id, &password)?;
         self.passwords.hash(password).await
     }
 
-    /// Reads, changes and writes an account; again if somebody else changed it meanwhile.
+    /// Reads, modifies and writes an account. Retries if it was changed concurrently.
     async fn update(
         &self,
         id: &UserId,
@@ -453,7 +457,7 @@ fn taken(existing: &UserRecord) -> Error {
     }
 }
 
-/// So many random bytes, hexadecimal.
+/// Returns `BYTES` random bytes in hexadecimal.
 fn draw_hex<const BYTES: usize>() -> Result<String, Error> {
     let mut random = [0_u8; BYTES];
     getrandom::fill(&mut random).map_err(|_| Error::Random)?;

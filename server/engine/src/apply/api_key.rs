@@ -1,4 +1,4 @@
-//! API keys come and go.
+//! Applies the commands that create and drop API keys.
 
 use kalam_model::{ApiKey, Applied, Rejection, UserId};
 use kalam_store::{Batch, meta};
@@ -40,7 +40,7 @@ impl Applier {
     pub(super) fn drop_api_key(&mut self, batch: &mut Batch, id: &str) -> Result<Applied, Refusal> {
         let key = meta::API_KEYS.get(batch, id)?.ok_or_else(|| missing(&id))?;
         meta::API_KEYS.delete(batch, id);
-        // Sockets that rest on the key end with it.
+        // Closes the connections that depend on the key.
         self.effects.users.insert(key.user);
         Ok(Applied::Done)
     }

@@ -1,4 +1,4 @@
-//! Namespaces, tables and views: the meta group's part.
+//! Applies namespace, table and view DDL in the meta group.
 
 use kalam_model::{
     Applied, Namespace, NamespaceDef, Rejection, TableDef, TableId, TableNumber, Timestamp, ViewDef,
@@ -75,7 +75,7 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// The number comes from a counter that outlives the table, so that it is never given out again.
+    /// Creates a table. Its number comes from a persistent counter, so numbers are never reused.
     pub(super) fn create_table(
         &mut self,
         batch: &mut Batch,
@@ -176,7 +176,7 @@ impl Applier {
             .ok_or_else(|| missing(name))
     }
 
-    /// The table with that name, if it is still the table with that number.
+    /// Returns the table named `id`, provided that it has not been dropped and re-created under another number.
     fn stored_table(&self, id: &TableId, number: TableNumber) -> Result<&Table, Rejection> {
         self.catalog
             .table(id)

@@ -10,34 +10,36 @@ use kalam_store::Slice;
 use super::membership_changes::MemberChange;
 use crate::catalog::Catalog;
 
-/// A slice by its parts.
+/// The table and scope that identify a slice.
 pub(crate) type SliceName = (TableNumber, Scope);
 
-/// What a commit means to others than readers of rows: to be published after it.
+/// The in-memory updates and notifications that must be published after a commit.
 #[derive(Debug, Default)]
 pub struct Effects {
     pub(crate) durable: bool,
     pub(crate) catalog: Option<Arc<Catalog>>,
     pub(crate) users: BTreeSet<UserId>,
-    /// STREAM tables that got rows, with the newest sequence number.
+    /// STREAM tables that received rows, each with its newest sequence number.
     pub(crate) streams: BTreeMap<TableNumber, SeqId>,
-    /// What happened to the rows of watched tables, in commit order.
+    /// The row changes of watched tables, in commit order.
     pub(crate) changes: Vec<Change>,
-    /// Watched slices with changes that are missing there, since their old rows were cold and not sent.
+    /// Watched slices whose changes are missing from `changes`, because their old rows are in the cold tier and the
+    /// command did not include them.
     pub(crate) untold: BTreeSet<Slice>,
-    /// Changes of the rows that policies read.
+    /// Changes to the membership rows that policies read.
     pub(crate) members: Vec<MemberChange>,
-    /// Hot rows that slices of tables with a flush policy have gained, or more.
+    /// An upper bound on the hot rows that each slice gained. Only tables with a flush policy are counted.
     pub(crate) grown: Vec<(SliceName, u64)>,
-    /// Topics whose messages or groups have changed.
+    /// Topics whose messages or consumer groups changed.
     pub(crate) topics: BTreeSet<TopicNumber>,
     pub(crate) has_file_work: bool,
-    /// An index is to be built or swept.
+    /// Whether an index must be built, or swept of stale entries.
     pub(crate) has_index_work: bool,
 }
 
 impl Effects {
-    /// Whether the commit must reach the disk before it is acknowledged (I12). What expires by itself need not.
+    /// Returns whether the commit must be fsynced before it is acknowledged (I12). Data that expires on its own needs
+    /// no fsync.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
         self.durable

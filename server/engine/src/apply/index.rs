@@ -1,7 +1,7 @@
-//! Indexes: their definitions in the meta group, their entries in a data group.
+//! Applies index commands. Definitions belong to the meta group, and entries to the data group.
 //!
-//! No row is left out (I15): from `PutIndexes` on each write adds the entries of its rows, and the job that builds the index reads
-//! all older rows afterwards.
+//! An index misses no row (I15): after `PutIndexes`, every write adds the entries of its rows, and the build job then
+//! reads all older rows.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use kalam_store::{Batch, Slice, meta};
 
 use super::{Applier, Refusal, policy_dependencies};
 
-/// The meta group's part.
+/// Commands of the meta group.
 impl Applier {
     pub(super) fn create_index(
         &mut self,
@@ -86,7 +86,7 @@ impl Applier {
     }
 }
 
-/// A data group's part.
+/// Commands of the data group.
 impl Applier {
     pub(super) fn indexes_of(&self, table: TableNumber) -> &[IndexDef] {
         self.indexes.get(&table).map_or(&[], Vec::as_slice)
@@ -107,7 +107,7 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// Leaves memory as it is.
+    /// Writes the data group's index definitions to the batch, without changing the copies in memory.
     pub(super) fn store_indexes(
         &self,
         batch: &mut Batch,
@@ -126,7 +126,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Not durable: a build or sweep that is cut short begins anew.
+    /// Adds the given entries whose row versions are still live, and removes the others. This needs no fsync, because
+    /// an interrupted build or sweep starts over.
     pub(super) fn settle_entries(
         &self,
         batch: &mut Batch,
@@ -158,7 +159,7 @@ impl Applier {
     }
 }
 
-/// A sweep that was asked for again meanwhile stays.
+/// Deletes the sweep request of a slice, unless a later write has renewed it.
 pub(super) fn end_sweep(
     batch: &mut Batch,
     slice: &Slice,
@@ -173,15 +174,15 @@ pub(super) fn end_sweep(
     Ok(Applied::Done)
 }
 
-/// Keeps the indexes of a slice during one write.
+/// The index maintenance of one slice during one write.
 pub(super) struct IndexWriter<'a> {
     table: &'a TableDef,
     indexes: Vec<(&'a IndexDef, Entries<'a>)>,
-    /// The first seq of the command, from which its mutations are counted.
+    /// The command's first seq. Subtracting it from a row's seq gives the mutation's position in the command.
     first: SeqId,
-    /// Entries that no other row may share, each with the place of its index.
+    /// Entries that must be unique, each with the position of its index in `indexes`.
     exclusive: Vec<(usize, IndexEntry)>,
-    /// Whether entries of old versions were left behind.
+    /// Whether stale entries of old row versions were left behind.
     pub needs_sweep: bool,
 }
 
@@ -231,7 +232,8 @@ impl<'a> IndexWriter<'a> {
         Ok(())
     }
 
-    /// `old` is unknown if it is cold and the command did not carry it.
+    /// Removes the entries of a row version. `old` is `None` if the row is in the cold tier and the command did not
+    /// include it, in which case a sweep removes the entries later.
     pub fn remove(&mut self, batch: &mut Batch, key: &RowKey, old: Option<&Row>) {
         for (index, entries) in &self.indexes {
             match old {
@@ -241,7 +243,8 @@ impl<'a> IndexWriter<'a> {
         }
     }
 
-    /// After the last mutation, so that rows may swap their values. Of two equal rows the later one is named.
+    /// Checks the unique indexes. Call it after the last mutation, so that rows can swap values. Of two duplicates, the
+    /// later row is reported.
     pub fn check(&self, batch: &Batch) -> Result<(), Refusal> {
         for (place, entry) in &self.exclusive {
             let (index, entries) = &self.indexes[*place];

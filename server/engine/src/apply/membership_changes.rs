@@ -1,5 +1,7 @@
-//! Notes whose memberships a write changes, in the same commit. Kept permits and resumes are checked against these notes, and
-//! subscribers are told (I16).
+//! Records which users' memberships a write changes, in the same commit as the write (I16).
+//!
+//! A membership is a row that a policy's subquery reads, such as a user's row in a table of chat room members. Cached
+//! policy filters and resumed subscriptions are validated against these records, and current subscribers are notified.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,22 +14,22 @@ use kalam_store::{Batch, Layouts, Reader};
 
 use super::Applier;
 
-/// The subqueries of all policies, each once, by the table that they read.
+/// The distinct membership subqueries of all policies, by the table that they read.
 pub(super) type MemberQueries = BTreeMap<TableNumber, Vec<Arc<MemberQuery>>>;
 
-/// No user has this name.
+/// The user name under which a change that may affect all users is recorded. No real user has this name.
 const EVERYBODY: &str = "";
 
-/// A row of a table that policies read has changed.
+/// A change to a row that a policy's subquery reads.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberChange {
     pub(crate) table: TableNumber,
     pub(crate) seq: SeqId,
-    /// `None` if it may be anybody.
+    /// The affected membership, or `None` if any user may be affected.
     pub(crate) member: Option<Member>,
 }
 
-/// A value that a query may have gained or lost for a user.
+/// A value that was possibly added to or removed from a subquery's result for one user.
 #[derive(Clone, Debug)]
 pub(crate) struct Member {
     pub(crate) user: UserId,
@@ -35,7 +37,7 @@ pub(crate) struct Member {
     pub(crate) value: Value,
 }
 
-/// The newest change of what policies read in the table for this user.
+/// Returns the seq of the last change to `user`'s memberships in `table`.
 pub(crate) fn changed_at(
     reader: &impl Reader,
     table: TableNumber,
@@ -54,13 +56,14 @@ impl MemberChange {
         }
     }
 
-    /// Memory that it occupies. For limits.
+    /// Returns the memory used, for enforcing queue limits.
     pub(crate) fn memory_bytes(&self) -> usize {
         let heap_bytes = |member: &Member| member.user.as_str().len() + member.value.heap_bytes();
         size_of::<Self>() + self.member.as_ref().map_or(0, heap_bytes)
     }
 
-    /// What a change means to one query. An update of other columns, such as the last message read, means nothing.
+    /// Returns the membership changes that a row change causes for one subquery. An update to columns that the subquery
+    /// does not use, such as a read marker, causes none.
     pub(super) fn all_of(change: &Change, query: &Arc<MemberQuery>) -> Vec<Self> {
         let table = &change.table;
         let cell = |row: &'_ Row, id| Some(row.0[table.position_of(id)?].clone());
@@ -111,8 +114,8 @@ pub(super) fn member_queries(schemas: &BTreeMap<TableNumber, Arc<Layouts>>) -> M
 }
 
 impl Applier {
-    /// After policies came or went. Changes are noted only for the queries that there are, so no older note says anything of a
-    /// table whose queries are others.
+    /// Recomputes the membership subqueries after policies were created or dropped. Changes are recorded only for
+    /// existing subqueries, so a table whose subqueries differ is marked as changed for all users.
     pub(super) fn follow_policies(&mut self, batch: &mut Batch) {
         let before = std::mem::replace(&mut self.member_queries, member_queries(&self.schemas));
         for table in self.schemas.keys() {

@@ -1,4 +1,4 @@
-//! The meta group's commands, each handed to where it is applied.
+//! Dispatches each command of the meta group to the function that applies it.
 
 use kalam_model::{Applied, MetaCommand};
 use kalam_store::{Batch, meta};

@@ -1,11 +1,12 @@
-//! Refuses the changes of the catalog that would take from a policy what it needs: a column, a table, or the index by which it
-//! finds a user's rows.
+//! Rejects DDL that would break a row-level security policy. A policy depends on columns, on the tables that its
+//! subqueries read, and on the index that finds a user's rows in those tables.
 
 use kalam_model::{ColumnId, Condition, IndexNumber, MemberQuery, Policy, Rejection, TableDef};
 
 use crate::catalog::{Catalog, Table};
 
-/// `new` is the next version of `stored`. Conditions are kept as text too, so their columns keep name and type.
+/// Checks an ALTER TABLE from `stored` to `new`. Conditions are also stored as SQL text, so the columns that they use
+/// must keep their names and types.
 pub(super) fn check_alter(
     catalog: &Catalog,
     stored: &TableDef,
@@ -34,7 +35,7 @@ pub(super) fn check_alter(
     })
 }
 
-/// Its own policies go with the table.
+/// Checks a DROP TABLE. The table's own policies are dropped with it and do not count.
 pub(super) fn check_drop_table(catalog: &Catalog, table: &TableDef) -> Result<(), Rejection> {
     refuse_if(catalog, |owner, query| {
         owner.number != table.number && query.reads(table)
@@ -63,7 +64,8 @@ fn can_run(catalog: &Catalog, query: &MemberQuery) -> bool {
     })
 }
 
-/// Asks `breaks` of each subquery, with the table whose policy has it.
+/// Rejects the change if `breaks` returns true for any subquery. It is also passed the table whose policy contains the
+/// subquery.
 fn refuse_if(
     catalog: &Catalog,
     breaks: impl Fn(&TableDef, &MemberQuery) -> bool,

@@ -1,5 +1,5 @@
-//! Makes the data group's schemas equal to the meta group's, at open: the two are ordered separately, so a crash can fall
-//! between.
+//! Brings the data group's copies of schemas, indexes and topics up to date with the meta group at startup. The two
+//! groups are ordered separately, so a crash can leave a definition applied in only one of them.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use kalam_store::{Store, Sync};
 use super::Applier;
 use crate::error::Error;
 
-/// Also makes the default namespace at the first start.
+/// Applies the missing commands. On the first start, this also creates the default namespace.
 pub(crate) fn reconcile(applier: &mut Applier, store: &Store) -> Result<(), Error> {
     let mut batch = store.batch();
     for command in differences(applier) {

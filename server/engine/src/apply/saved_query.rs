@@ -1,4 +1,4 @@
-//! Saved queries and history, within their limits.
+//! Applies the commands for a user's saved queries and query history, and enforces their size limits.
 
 use kalam_model::{Applied, QueryList, Rejection, SavedQuery, UserId};
 use kalam_store::Batch;

@@ -1,7 +1,9 @@
-//! Segments and storages. These commands are small whatever the number of rows, and touch no file.
+//! Applies the commands for segments and storages. They are small regardless of the number of rows, and access no
+//! files.
 //!
-//! Nothing is lost or doubled (I14): seqs only rise, so after `BeginSegment` no row can join its range; and each row that ends
-//! there is dead under the new name before anybody reads the file.
+//! A flush neither loses nor duplicates a row (I14). Seqs only increase, so no row can enter a segment's range after
+//! `BeginSegment`. A row in the range that is updated or deleted meanwhile is marked dead in the new segment before the
+//! file is first read.
 
 use kalam_model::{
     Applied, Begun, FileWork, Rejection, Scope, Segment, SeqId, SeqRange, SliceFolder, StorageDef,
@@ -13,7 +15,7 @@ use super::ddl::missing;
 use super::{Applier, Refusal};
 
 impl Applier {
-    /// Takes a position of its own, which names the segment.
+    /// Starts a segment. The command takes its own sequence number, which becomes the segment's name.
     pub(super) fn begin_segment(
         &mut self,
         batch: &mut Batch,
@@ -82,7 +84,8 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// Gives up what was begun in these slices. It changes memory, so nothing that can fail may follow it.
+    /// Abandons the pending segments of the selected slices. This changes in-memory state, so nothing that can fail may
+    /// follow it.
     pub(super) fn abandon_segments(
         &mut self,
         batch: &mut Batch,
@@ -129,7 +132,8 @@ impl Applier {
         Ok(())
     }
 
-    /// After an ALTER, and when a manifest may go that is the only one to know of it.
+    /// Requests that a manifest is rewritten with the current definition of an altered table. Call it after an ALTER,
+    /// and whenever the only manifest with that definition may be removed.
     pub(super) fn keep_definition(&mut self, batch: &mut Batch, table: TableNumber) {
         if self
             .schemas
@@ -159,11 +163,12 @@ impl Applier {
         }
     }
 
-    /// A database that never had a segment has no files, and stays as older servers know it.
+    /// Records work for the cold tier thread. A database that never had a segment has no files, so nothing is recorded
+    /// and older servers can still read it.
     pub(super) fn ask_for(&mut self, batch: &mut Batch, work: FileWork) {
         if batch.may_have_segments() {
-            // The command needs a position of its own. Otherwise its key could be that of a record which the cold thread
-            // is working on and is about to delete.
+            // The command needs its own sequence number. Otherwise its key could equal that of a record which the cold
+            // tier thread is processing and is about to delete.
             self.last_seq = self.last_seq.max(SeqId(self.seq_before_command.0 + 1));
             let asked = (work, self.last_seq);
             meta::FILE_WORK.put(batch, &asked, &asked);
@@ -197,7 +202,7 @@ pub(super) fn put_storage(batch: &mut Batch, storage: &StorageDef) -> Result<App
     Ok(Applied::Done)
 }
 
-/// Whether the range cuts no segment and leaves no hot row before it.
+/// Returns whether the range splits no existing segment and leaves no hot row before it.
 fn keeps_the_order(batch: &Batch, slice: &Slice, seqs: SeqRange) -> Result<bool, Refusal> {
     let so_far = SeqRange::new(SeqId::ZERO, seqs.last);
     let segments = cold::segments(batch, slice, so_far)?;

@@ -1,4 +1,4 @@
-//! Topics: their definitions in the meta group, and the data group's commands about their messages and groups.
+//! Applies topic commands. Definitions belong to the meta group, and messages and consumer groups to the data group.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ impl From<TopicRejection> for Refusal {
     }
 }
 
-/// The meta group's part.
+/// Commands of the meta group.
 impl Applier {
     pub(super) fn put_topic(
         &mut self,
@@ -73,13 +73,14 @@ impl Applier {
         Ok(())
     }
 
-    /// Before a table gets a new version.
+    /// Checks that the source conditions of all topics are valid for a new version of the table.
     pub(super) fn check_topics_fit(&self, table: &TableDef) -> Result<(), Refusal> {
         let mut topics = self.catalog.topics().of_table(table.number);
         topics.try_for_each(|def| check_conditions(def, table))
     }
 
-    /// With DROP TABLE. The data group does the same to its copies when it forgets the table.
+    /// Removes a dropped table from the sources of all topics. The data group does the same to its copies when it drops
+    /// the table.
     pub(super) fn drop_sources(&mut self, batch: &mut Batch, table: TableNumber) {
         let topics = self.catalog.topics().of_table(table);
         for def in Vec::from_iter(topics.filter_map(|def| def.without_table(table))) {
@@ -120,7 +121,7 @@ fn check_conditions(def: &TopicDef, table: &TableDef) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The data group's part.
+/// Commands of the data group.
 impl Applier {
     pub(super) fn apply_topic(
         &mut self,
@@ -141,7 +142,7 @@ impl Applier {
                 self.taps.forget(number, &self.schemas);
             }
             TopicCommand::Clear => topic::clear(batch, &*def?)?,
-            // Not durable: what comes back after a power cut is expired again.
+            // Needs no fsync: messages that reappear after a power failure expire again.
             TopicCommand::Expire { before } => {
                 self.effects.topics.insert(number);
                 return expire(batch, &*def?, before);
@@ -173,7 +174,7 @@ impl Applier {
                 position.acknowledged_at = Some(at);
                 acknowledge(batch, position, &messages)?;
             }
-            // Not durable: after a power cut the messages are skipped again.
+            // Needs no fsync: after a power failure, the messages are skipped again.
             TopicCommand::Skip {
                 group,
                 partition,
@@ -195,7 +196,8 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// Call this before groups are dropped: their workers may still acknowledge what they received.
+    /// Raises the fence for consumer groups that are about to be dropped, because their workers may still acknowledge
+    /// messages that they received.
     fn fence_groups(
         &self,
         batch: &mut Batch,
@@ -219,7 +221,7 @@ impl Applier {
         self.taps.define(def, &self.schemas);
     }
 
-    /// With a table that the data group forgets.
+    /// Removes a dropped table from the sources of the data group's topics.
     pub(super) fn forget_sources(&mut self, batch: &mut Batch, table: TableNumber) {
         let topics = self.taps.topics();
         for def in Vec::from_iter(topics.filter_map(|def| def.without_table(table))) {
@@ -240,7 +242,7 @@ impl Applier {
     }
 }
 
-/// The partition of that index, if the topic has it.
+/// Returns the partition with this index, or a rejection if the topic has no such partition.
 pub(crate) fn partition_of(def: &TopicDef, index: u16) -> Result<Partition, TopicRejection> {
     if index < def.partitions {
         Ok(def.partition(index))

@@ -1,6 +1,4 @@
-//! Turns changes of rows into messages, in the batch of their command (I17).
-//!
-//! A *tap* is a source of a topic, made ready for the current version of its table.
+//! Change data capture: turns row changes into topic messages, in the same batch as the write (I17).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +16,15 @@ use super::Refusal;
 
 type Schemas = BTreeMap<TableNumber, Arc<Layouts>>;
 
-/// The data group's copies of the topics, and the taps that follow from them.
+/// The data group's copies of the topic definitions, and their sources by table.
 #[derive(Default)]
 pub(super) struct Taps {
     topics: BTreeMap<TopicNumber, Arc<TopicDef>>,
-    /// Only of tables that have any; in order of topic.
+    /// The sources of each table that has any, ordered by topic.
     of_tables: BTreeMap<TableNumber, Vec<Tap>>,
 }
 
+/// A topic source whose condition is bound to the current version of its table.
 pub(super) struct Tap {
     topic: Arc<TopicDef>,
     pub(super) operation: Operation,
@@ -74,7 +73,7 @@ impl Taps {
         }
     }
 
-    /// Makes the taps of a table anew, after a change of it or of its sources.
+    /// Binds the sources of a table again, after the table or its sources changed.
     pub(super) fn renew(&mut self, table: TableNumber, schemas: &Schemas) {
         self.of_tables.remove(&table);
         let Some(layouts) = schemas.get(&table) else {
@@ -91,7 +90,8 @@ impl Taps {
 
 impl Tap {
     fn new(topic: &Arc<TopicDef>, source: &TopicSource, table: &TableDef) -> Self {
-        // The meta group lets no table and condition meet that do not fit; another version of the server may see that otherwise.
+        // The meta group rejects a condition that is invalid for its table, but another server version may have judged
+        // it differently.
         let bind = |condition: &str| {
             bind_condition(condition, table)
                 .inspect_err(|error| {
@@ -107,14 +107,15 @@ impl Tap {
         }
     }
 
-    /// A condition that fails on a row neither fails the write nor loses the message.
+    /// Returns whether the row satisfies the source's condition. An evaluation error counts as a match, so that it
+    /// neither fails the write nor loses the message.
     fn lets_pass(&self, row: &Row, seq: SeqId) -> bool {
         let condition = self.condition.as_ref();
         condition.is_none_or(|condition| condition.matches(&row.0, seq).unwrap_or(true))
     }
 }
 
-/// One change, with all that its messages say.
+/// A row change, with everything that is needed to build its messages.
 pub(super) struct Tapped<'a> {
     pub(super) table: &'a TableDef,
     pub(super) kind: &'a ChangeKind,
@@ -122,14 +123,14 @@ pub(super) struct Tapped<'a> {
     pub(super) user: &'a UserId,
 }
 
-/// The messages that one command has written.
+/// The topic messages of one command, tracked to enforce size limits and to wake consumers.
 #[derive(Default)]
 pub(super) struct Messages {
     at: Timestamp,
     bytes: usize,
-    /// Whether one of them is from a per-user table.
+    /// Whether any message is from a per-user table.
     has_private: bool,
-    /// Each once.
+    /// The topics that received messages, without duplicates.
     pub(super) topics: Vec<TopicNumber>,
 }
 
@@ -141,7 +142,7 @@ impl Messages {
         }
     }
 
-    /// Writes a message for each tap that wants the change.
+    /// Writes one message for each source that matches the change.
     pub(super) fn write(
         &mut self,
         batch: &mut Batch,
@@ -186,7 +187,7 @@ impl Messages {
     }
 }
 
-/// `row` is the new one, of a delete the old one.
+/// Builds the JSON payload of a message. `row` is the new row, or the old row of a delete.
 fn payload(payload: Payload, change: &Tapped<'_>, row: &Row) -> String {
     let table = change.table;
     let all = 0..table.columns.len();
@@ -211,7 +212,7 @@ fn payload(payload: Payload, change: &Tapped<'_>, row: &Row) -> String {
     object.end()
 }
 
-/// As consumers see it: a NaN that stays one has not changed.
+/// Compares two values as consumers see them, so a NaN that stays NaN is unchanged.
 fn differs(old: &Value, new: &Value) -> bool {
     let cell = |value| {
         let mut text = Vec::new();
@@ -233,7 +234,7 @@ impl Object {
         object
     }
 
-    /// Writes the name; the value is to follow.
+    /// Writes a field name and returns the buffer, to which the caller appends the value.
     fn field(&mut self, name: &str) -> &mut Vec<u8> {
         if self.0.len() > 1 {
             self.0.push(b',');

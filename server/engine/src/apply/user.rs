@@ -1,4 +1,4 @@
-//! Accounts, refresh families and the audit log: the meta group's part.
+//! Applies the meta group's commands for user accounts and refresh token families.
 
 use kalam_model::{
     Applied, Authentication, ProviderLink, RefreshFamily, Rejection, Timestamp, UserId, UserRecord,
@@ -9,7 +9,7 @@ use super::api_key::purge_keys_of;
 use super::ddl::missing;
 use super::{Applier, Refusal};
 
-/// Nobody has to look at the accounts again: what they may do stays the same.
+/// Stores last-seen times. Permissions do not change, so no cache or connection needs to be notified.
 pub(super) fn put_last_seen(
     batch: &mut Batch,
     users: &[(UserId, Timestamp)],
@@ -26,8 +26,8 @@ pub(super) fn put_last_seen(
     Ok(Applied::Done)
 }
 
-/// Keeps the subjects equal to what the accounts say, before `user` is stored. The rejection names the account that has
-/// the subject.
+/// Updates the index from OIDC subjects to accounts. Call it before `user` is stored. If the subject is taken, the
+/// rejection names the account that has it.
 fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), Refusal> {
     let key_of = |user: &UserRecord| user.authentication.link().map(ProviderLink::key);
     let before = meta::USERS.get(batch, &user.id)?.as_ref().and_then(key_of);
@@ -50,7 +50,7 @@ fn index_subject(batch: &mut Batch, user: &UserRecord) -> Result<(), Refusal> {
 }
 
 impl Applier {
-    /// Deleted accounts keep their names.
+    /// Creates an account. The name of a deleted account cannot be reused.
     pub(super) fn create_user(
         &mut self,
         batch: &mut Batch,
@@ -80,14 +80,14 @@ impl Applier {
             meta::ROLE_CHANGES.put(batch, &user.id, &self.last_seq);
         }
         let user = UserRecord {
-            // It may have been written since whoever changes the account has read it.
+            // The last-seen time may have been written since the caller read the account.
             last_seen: stored.last_seen,
             ..user.clone()
         };
         self.store_user(batch, &user)
     }
 
-    /// The rows go with the data groups' command that follows.
+    /// Purges a deleted account. Its rows are removed by the data group command that follows.
     pub(super) fn purge_user(
         &mut self,
         batch: &mut Batch,
@@ -123,7 +123,8 @@ impl Applier {
         Ok(Applied::Done)
     }
 
-    /// A rejection that leaves a trace, because ending the family is what it is for.
+    /// Advances a refresh token family to its next generation. If the token was already used or the account has
+    /// changed, the family is revoked. That rejection is returned as `Ok`, so that the revocation is not rolled back.
     pub(super) fn rotate(
         &mut self,
         batch: &mut Batch,
@@ -164,7 +165,7 @@ impl Applier {
 
     pub(super) fn revoke(&mut self, batch: &mut Batch, id: &str) -> Result<Applied, Refusal> {
         if let Some(family) = meta::REFRESH_FAMILIES.get(batch, id)? {
-            // Sockets that the session opened end with it.
+            // Closes the connections that this session opened.
             self.effects.users.insert(family.user.clone());
             let revoked = RefreshFamily {
                 revoked: true,

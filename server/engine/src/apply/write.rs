@@ -1,4 +1,4 @@
-//! Rows. All mutations of a command happen or none; the first that cannot stops it.
+//! Applies inserts, updates and deletes. A command is atomic: the first mutation that fails rejects the whole command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,27 +18,27 @@ use super::membership_changes::MemberChange;
 use super::topic_sources::{Messages, Tap, Tapped};
 use super::{Applier, Refusal};
 
-/// A table as one write sees it.
+/// The slice that a write modifies, and the state collected while its mutations are applied.
 struct Target<'a> {
     layouts: &'a Layouts,
     number: TableNumber,
     slice: &'a Slice,
     indexes: IndexWriter<'a>,
-    /// Whether the change at hand is collected, for subscribers, policies or topics. What apply writes does not depend on
+    /// Whether the current change is collected for subscribers, policies or topics. The stored bytes never depend on
     /// subscribers (I2).
     watched: bool,
-    /// The segment of the slice that is being made.
+    /// The slice's segment that is being written, if any.
     begun: Option<&'a Begun>,
     omits_old_rows: bool,
-    /// The segments in which the write has ended rows, by their last seq.
+    /// The segments in which the write has marked rows dead, by their last seq.
     touched: BTreeMap<SeqId, Segment>,
-    /// Hot rows that the slice has gained, or more.
+    /// An upper bound on the hot rows that the slice has gained.
     gained: u64,
-    /// Whether a change cannot be told, for want of its old row.
+    /// Whether a change cannot be sent to subscribers because its old row is unavailable.
     has_untold: bool,
 }
 
-/// What a write means to others once all of its command is applied.
+/// The side effects of a write, which take effect only if the whole command succeeds.
 #[derive(Default)]
 struct Aftermath {
     folders: Vec<SliceFolder>,
@@ -85,7 +85,8 @@ impl Applier {
             self.effects.streams.insert(table, outcome.last_seq);
         }
         self.last_seq = self.last_seq.max(outcome.last_seq);
-        // Also of STREAM tables: no consumer sees a message that a crash could take back (I17).
+        // Messages are fsynced even for STREAM tables, so that no consumer sees a message that a crash could undo
+        // (I17).
         self.durable |= durable || !aftermath.messages.topics.is_empty();
         self.effects.topics.extend(aftermath.messages.topics);
         self.effects.untold.extend(aftermath.untold);
@@ -99,7 +100,8 @@ impl Applier {
         Ok(Applied::Written(outcome))
     }
 
-    /// Takes the command's first seq and the next free one; gives the one that is free afterwards.
+    /// Applies the mutations of one slice. Takes the command's first seq and the next unused seq, and returns the next
+    /// unused seq afterwards.
     fn write_slice(
         &mut self,
         batch: &mut Batch,
@@ -137,7 +139,7 @@ impl Applier {
             target.watched = watched || author.is_some();
             let kind = apply_mutation(batch, &mut target, mutation, next, next.0 - first.0)?;
             if let Some(user) = author {
-                // Without its old row: the write was made before the source was there.
+                // The old row is missing, because the write was prepared before the topic source existed.
                 let kind = kind.as_ref().ok_or(Rejection::Stale)?;
                 let (table, seq) = (&**layouts.current(), next);
                 let change = Tapped {
@@ -165,7 +167,8 @@ impl Applier {
         Ok(next)
     }
 
-    /// What the changes from the position `told` on mean to the policies that read their table. `last` is the newest seq.
+    /// Collects the membership changes caused by the row changes from index `first_change` on. `last` is the newest
+    /// seq.
     fn note_members(
         &self,
         table: TableNumber,
@@ -187,7 +190,7 @@ impl Applier {
         }
     }
 
-    /// The group's own copy decides, so that every replica does alike.
+    /// Checks the write against the data group's own copy of the schema, so that every replica decides the same way.
     fn check_schema(&self, write: &TableWrite) -> Result<Arc<Layouts>, Rejection> {
         let table = write.table;
         let layouts = self
@@ -205,7 +208,7 @@ impl Applier {
 }
 
 impl Aftermath {
-    /// Takes what is left to do after the mutations of one slice, which end before `until`.
+    /// Collects the follow-up work of one slice, whose mutations have seqs below `until`.
     fn note(&mut self, batch: &mut Batch, target: Target<'_>, scope: &Scope, until: SeqId) {
         let table = target.number;
         if target.indexes.needs_sweep {
@@ -267,7 +270,7 @@ fn outcome(first: SeqId, next: SeqId) -> WriteOutcome {
     }
 }
 
-/// Says what changed, if the table is watched.
+/// Applies one mutation. Returns the change if the table is watched.
 fn apply_mutation(
     batch: &mut Batch,
     target: &mut Target<'_>,
@@ -300,7 +303,7 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// One live version per key (I5): of two inserts of a key in one commit, the later one finds the earlier.
+    /// Inserts a row. A key has at most one live version (I5), so the second insert of a key in one commit is rejected.
     fn insert(
         &mut self,
         batch: &mut Batch,
@@ -321,7 +324,7 @@ impl Target<'_> {
         }
     }
 
-    /// The version that is replaced must be the live one of the row's key (I10).
+    /// Updates a row. `old_seq` must be the live version of the row's key (I10).
     fn update(
         &mut self,
         batch: &mut Batch,
@@ -349,7 +352,8 @@ impl Target<'_> {
         }))
     }
 
-    /// A hot row is stored under its seq as long as its version is live; of a cold one its key tells (I10).
+    /// Deletes a row if `old_seq` is still live (I10). A hot version is live if it is stored under its seq. A cold
+    /// version is checked through its key.
     fn delete(
         &mut self,
         batch: &mut Batch,
@@ -386,8 +390,11 @@ impl Target<'_> {
         self.watched || self.indexes.has_indexes()
     }
 
-    /// Takes a live version out of the indexes, and marks it as dead in the segment that has it and in the one that will (I14).
-    /// Gives its row if subscribers are to be told: the `stored` one if it is hot, else the one that the command has `carried`.
+    /// Removes a live row version from the indexes, and marks it dead in the segment that contains it and in the
+    /// pending segment that will (I14).
+    ///
+    /// Returns the old row if the table is watched: `stored` for a hot row, or `carried` from the command for a cold
+    /// row.
     fn end_version(
         &mut self,
         batch: &mut Batch,
@@ -434,7 +441,8 @@ impl Target<'_> {
             .name)
     }
 
-    /// Leaves a tombstone for subscribers that were away; it ends with the rows of its time.
+    /// Deletes a row of a STREAM table. The tombstone is for subscribers that resume, and expires with the rows of the
+    /// same age.
     fn remove_event(
         &self,
         batch: &mut Batch,
@@ -456,7 +464,7 @@ impl Target<'_> {
         Ok(Some(ChangeKind::Delete { old_seq, old }))
     }
 
-    /// Every STREAM table has one; a row without would never end.
+    /// Returns the TTL. Every STREAM table has one, and a row without a TTL would never expire.
     fn ttl_seconds(&self) -> u32 {
         self.layouts.current().options.ttl_seconds.unwrap_or(1)
     }

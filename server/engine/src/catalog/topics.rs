@@ -1,4 +1,4 @@
-//! The topics of a catalog, by name and by the tables that are their sources.
+//! The topic definitions of a catalog, indexed by name and by source table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use kalam_model::{Namespace, TableId, TableNumber};
 
 use super::in_namespace;
 
-/// Every topic, at one moment.
+/// An immutable snapshot of all topic definitions.
 #[derive(Clone, Debug, Default)]
 pub struct TopicCatalog {
     topics: BTreeMap<TableId, Arc<TopicDef>>,
-    /// The topics of which each table is a source; no set is empty.
+    /// The topics that each source table feeds. No set is empty.
     of_tables: BTreeMap<TableNumber, BTreeSet<TableId>>,
 }
 
@@ -22,12 +22,12 @@ impl TopicCatalog {
         self.topics.get(id)
     }
 
-    /// In order of namespace and name.
+    /// Returns all topics, ordered by namespace and name.
     pub fn all(&self) -> impl Iterator<Item = &Arc<TopicDef>> {
         self.topics.values()
     }
 
-    /// In order of name.
+    /// Returns the topics of a namespace, ordered by name.
     pub fn of_namespace<'a>(
         &'a self,
         namespace: &'a Namespace,
@@ -35,26 +35,26 @@ impl TopicCatalog {
         in_namespace(&self.topics, namespace)
     }
 
-    /// Those of which the table is a source.
+    /// Returns the topics that have the table as a source.
     pub fn of_table(&self, table: TableNumber) -> impl Iterator<Item = &Arc<TopicDef>> {
         let names = self.of_tables.get(&table).into_iter().flatten();
         names.filter_map(|id| self.topics.get(id))
     }
 
-    /// Whether writes to the table must name their authors.
+    /// Returns whether the table is a topic source. Writes to such a table must name their authors.
     #[must_use]
     pub fn has_source(&self, table: TableNumber) -> bool {
         self.of_tables.contains_key(&table)
     }
 
-    /// Whether writes to the table must carry all old rows that are cold.
+    /// Returns whether writes to the table must include the old rows that are in the cold tier.
     #[must_use]
     pub fn needs_old_rows(&self, table: TableNumber) -> bool {
         let mut sources = self.of_table(table).flat_map(|def| &def.sources);
         sources.any(|source| source.table == table && source.operation != Operation::Insert)
     }
 
-    /// A new topic, or a new revision of one.
+    /// Adds a topic, or replaces it with a new revision.
     pub(crate) fn put(&mut self, def: TopicDef) {
         self.remove(&def.id);
         for source in &def.sources {

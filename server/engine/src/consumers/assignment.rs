@@ -1,8 +1,9 @@
-//! Whose turn it is, within one group and partition. No I/O, and time is an argument.
+//! Assigns each user's pending messages to one consumer of a group, which keeps them in order (I17). It covers one
+//! partition, does no I/O, and takes the time as an argument.
 //!
-//! A message is *open* from when the group has read its head until it is acknowledged. The open messages of one user are a
-//! *lane*: the oldest are taken, all by one holder, and the others wait behind them. That keeps the order per user (I17), while
-//! lanes overtake each other freely.
+//! A message is *open* from the time the group reads its header until it is acknowledged. Each user has a queue of open
+//! messages. The oldest ones are leased, all to the same holder, and the rest wait behind them. Messages of different
+//! users may overtake each other.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,51 +11,55 @@ use kalam_model::UserId;
 use kalam_model::topic::{Acknowledged, Incarnation};
 use tokio::time::Instant;
 
-/// Open messages of a group in a partition, of about 100 bytes each. With as many, it reads on when some are acknowledged.
+/// The maximum number of open messages per consumer group and partition, at about 100 bytes each. At the limit, reading
+/// pauses until some are acknowledged.
 const OPEN_MAX: usize = 100_000;
 
-/// Who has the taken messages of a lane.
+/// The holder of the leased messages in a user's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Holder {
     Socket(u64),
     /// All HTTP requests.
     Http,
-    /// Nobody: the message was given back with a delay, which is not over.
+    /// No consumer: the message was nacked with a delay that has not yet elapsed.
     Delay,
 }
 
+/// The open messages of one consumer group in one partition, and their leases.
 pub(crate) struct Lanes {
-    /// Of the group that these are for.
+    /// The incarnation of the consumer group.
     pub(crate) incarnation: Incarnation,
-    /// The offset from which on nothing has been read.
+    /// The first offset that has not been read yet.
     pub(crate) unread: u64,
-    /// Skipped messages that the store does not know of yet. They are not open.
+    /// Skipped messages that are not yet recorded in the database. They are not open.
     pub(crate) skipped: BTreeSet<u64>,
     open: BTreeMap<u64, Open>,
-    /// None is empty.
+    /// The queue of each user. No queue is empty.
     lanes: HashMap<UserId, Lane>,
-    /// The first waiting message of each lane.
+    /// The first waiting message of each queue.
     heads: BTreeSet<u64>,
-    /// The taken messages, by when they come again.
+    /// The leased messages, ordered by lease expiry.
     due: BTreeSet<(Instant, u64)>,
 }
 
+/// A message that was read from the topic and is not yet acknowledged.
 struct Open {
     user: UserId,
     is_shared: bool,
     attempts: u32,
     /// The worker to which the message was last delivered.
     receiver: Option<Holder>,
-    /// Of a message that is taken.
+    /// The lease expiry, if the message is leased.
     until: Option<Instant>,
 }
 
+/// The open messages of one user.
 #[derive(Default)]
 struct Lane {
     taken: BTreeSet<u64>,
-    /// There exactly if anything is taken.
+    /// The lease holder. It is set exactly if `leased` is not empty.
     holder: Option<Holder>,
-    /// All above those that are taken.
+    /// The messages that are not leased. Their offsets are above all leased ones.
     waiting: BTreeSet<u64>,
 }
 
@@ -71,12 +76,12 @@ impl Lanes {
         }
     }
 
-    /// How many more messages may be opened.
+    /// Returns how many more messages may be opened.
     pub(crate) fn room(&self) -> usize {
         OPEN_MAX.saturating_sub(self.open.len())
     }
 
-    /// Takes a message above all that are open.
+    /// Opens a message, whose offset must be above those of all open messages.
     pub(crate) fn open(&mut self, offset: u64, user: UserId, is_shared: bool) {
         self.change_lane(&user, |lane| lane.waiting.insert(offset));
         let open = Open {
@@ -89,13 +94,14 @@ impl Lanes {
         self.open.insert(offset, open);
     }
 
-    /// The user who owns the row of an open message; `None` for a shared row.
+    /// Returns the user who owns the row of an open message, or `None` for a shared row.
     pub(crate) fn owner(&self, offset: u64) -> Option<&UserId> {
         let open = self.open.get(&offset)?;
         (!open.is_shared).then_some(&open.user)
     }
 
-    /// The lowest offset from `from` on whose turn it is: in a lane that is free, or that `also_of` has.
+    /// Returns the lowest deliverable offset at or after `from`. Its queue must have no holder, or be held by
+    /// `also_of`.
     pub(crate) fn next(&self, from: u64, also_of: Option<Holder>) -> Option<u64> {
         self.heads.range(from..).copied().find(|&offset| {
             let holder = self.lane_of(offset).and_then(|lane| lane.holder);
@@ -103,7 +109,7 @@ impl Lanes {
         })
     }
 
-    /// Gives out what [`next`](Self::next) has named, and says how often it has been given out.
+    /// Leases the message that [`next`](Self::next) returned, and returns its delivery count.
     pub(crate) fn take(&mut self, offset: u64, holder: Holder, until: Instant) -> u32 {
         self.hold(offset, holder, until);
         self.open.get_mut(&offset).map_or(0, |open| {
@@ -113,7 +119,7 @@ impl Lanes {
         })
     }
 
-    /// The worker to which an open message was last delivered, even if its lease has ended.
+    /// Returns the worker to which an open message was last delivered, even if its lease has expired.
     pub(crate) fn last_receiver(&self, offset: u64) -> Option<Holder> {
         self.open.get(&offset)?.receiver
     }
@@ -122,7 +128,7 @@ impl Lanes {
         self.open.range(..end).map(|(offset, _)| *offset)
     }
 
-    /// Forgets a message that is acknowledged or gone.
+    /// Removes a message that was acknowledged or no longer exists.
     pub(crate) fn close(&mut self, offset: u64) {
         self.set_until(offset, None);
         if let Some(open) = self.open.remove(&offset) {
@@ -133,7 +139,7 @@ impl Lanes {
         }
     }
 
-    /// The store has these as acknowledged, by `holder`.
+    /// Closes the messages whose acknowledgement by `holder` has been committed.
     pub(crate) fn acknowledged(&mut self, holder: Holder, messages: &Acknowledged) {
         match messages {
             Acknowledged::UpTo(offset) => self.close_below(offset + 1, holder),
@@ -145,14 +151,15 @@ impl Lanes {
         }
     }
 
-    /// The store has everything below `end` as acknowledged or gone, and `holder` knows.
+    /// Closes the messages below `end` on behalf of `holder`. The database must have them as acknowledged or removed.
     pub(crate) fn close_below(&mut self, end: u64, holder: Holder) {
         for offset in Vec::from_iter(self.open_below(end)) {
             self.close_for(offset, holder);
         }
     }
 
-    /// Another socket that has the message is still at work on it: the user's next one waits until that socket says more.
+    /// Closes a message, unless another connection has leased it. That connection is still processing it, so the user's
+    /// next message waits until that connection reports or its lease expires.
     fn close_for(&mut self, offset: u64, holder: Holder) {
         match self.holder_of(offset) {
             Some(other @ Holder::Socket(_)) if other != holder => {}
@@ -160,7 +167,8 @@ impl Lanes {
         }
     }
 
-    /// Frees the lanes of those messages that `holder` has, from `again_at` on. Says how many it had.
+    /// Releases the queues of the given messages that `holder` has leased, for redelivery at `again_at`. Returns how
+    /// many of the messages it held.
     pub(crate) fn give_back(
         &mut self,
         holder: Holder,
@@ -176,7 +184,7 @@ impl Lanes {
         had.len()
     }
 
-    /// Lets `holder` keep those of the messages that it has. Says how many.
+    /// Extends the leases that `holder` has on the given messages. Returns how many it held.
     pub(crate) fn keep(&mut self, holder: Holder, offsets: &[u64], until: Instant) -> usize {
         let had = self.had(holder, offsets);
         for &offset in &had {
@@ -185,7 +193,7 @@ impl Lanes {
         had.len()
     }
 
-    /// Frees all lanes of a holder.
+    /// Releases all queues of a holder.
     pub(crate) fn leave(&mut self, holder: Holder) {
         let taken = Vec::from_iter(self.due.iter().map(|(_, offset)| *offset));
         for offset in self.had(holder, &taken) {
@@ -193,7 +201,7 @@ impl Lanes {
         }
     }
 
-    /// Frees the lanes with a message whose time is over.
+    /// Releases the queues that contain a message whose lease has expired.
     pub(crate) fn time_out(&mut self, now: Instant) {
         while let Some(&(until, offset)) = self.due.first()
             && until <= now
@@ -202,7 +210,7 @@ impl Lanes {
         }
     }
 
-    /// When [`time_out`](Self::time_out) has something to do.
+    /// Returns the time at which the next lease expires.
     pub(crate) fn due_at(&self) -> Option<Instant> {
         self.due.first().map(|(until, _)| *until)
     }
@@ -218,7 +226,7 @@ impl Lanes {
         offsets.iter().copied().filter(has).collect()
     }
 
-    /// Of a message that is taken.
+    /// Returns the holder of a message, if it is leased.
     fn holder_of(&self, offset: u64) -> Option<Holder> {
         let lane = self.lane_of(offset)?;
         lane.holder.filter(|_| lane.taken.contains(&offset))
@@ -240,7 +248,7 @@ impl Lanes {
         });
     }
 
-    /// Makes all taken messages in the lane of this one wait again. Gives the first of them.
+    /// Returns all leased messages in this message's queue to the waiting state. Returns the first of them.
     fn free_lane(&mut self, offset: u64) -> Option<u64> {
         let user = self.open.get(&offset)?.user.clone();
         let taken = self.change_lane(&user, |lane| {
@@ -253,7 +261,7 @@ impl Lanes {
         taken.first().copied()
     }
 
-    /// The one place where `due` changes.
+    /// Sets or clears a message's lease expiry. No other function modifies `expiries`.
     fn set_until(&mut self, offset: u64, until: Option<Instant>) {
         let Some(open) = self.open.get_mut(&offset) else {
             return;
@@ -264,7 +272,7 @@ impl Lanes {
         self.due.extend(until.map(|until| (until, offset)));
     }
 
-    /// The one place where a lane changes, and with it `heads`.
+    /// Modifies a user's queue and keeps `heads` consistent with it. No other function modifies a queue.
     fn change_lane<T>(&mut self, user: &UserId, change: impl FnOnce(&mut Lane) -> T) -> T {
         let lane = self.lanes.entry(user.clone()).or_default();
         if let Some(head) = lane.waiting.first() {

@@ -1,4 +1,5 @@
-//! Changes of the catalog, as calls. The group that holds the rows learns of each before it is answered.
+//! The `Engine` methods for DDL and other metadata changes. Each proposes a command to the meta group and converts a
+//! rejection into an error. The data group has applied the change too by the time the method returns.
 
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ impl Engine {
         }
     }
 
-    /// Of an empty namespace; whoever wants CASCADE drops what is in it first.
+    /// Drops an empty namespace. For CASCADE, the caller drops its contents first.
     pub async fn drop_namespace(&self, name: &Namespace) -> Result<(), Error> {
         if *name == Namespace::default_namespace() {
             return Err(Error::NamespaceRequired(name.clone()));
@@ -68,7 +69,7 @@ impl Engine {
         }
     }
 
-    /// Gives the table its number, whatever `def.number` says.
+    /// Creates a table. It is assigned a new number, and `def.number` is ignored.
     pub async fn create_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
         let id = def.id.clone();
         match self.meta(MetaCommand::CreateTable { table: def }).await? {
@@ -84,8 +85,8 @@ impl Engine {
         }
     }
 
-    /// `def.schema_version` is one more than that of the version which it was made from; if another statement was
-    /// faster: `Conflict`.
+    /// Stores a new version of a table. `def.schema_version` must be one above the version that it was derived from.
+    /// Fails with `Conflict` if another statement altered the table first.
     pub async fn alter_table(&self, def: TableDef) -> Result<Arc<Table>, Error> {
         let id = def.id.clone();
         match self.meta(MetaCommand::AlterTable { table: def }).await? {
@@ -97,7 +98,7 @@ impl Engine {
         }
     }
 
-    /// Removes the table and every row.
+    /// Drops the table and all of its rows.
     pub async fn drop_table(&self, table: &Table) -> Result<(), Error> {
         let id = table.def.id.clone();
         match self
@@ -112,7 +113,8 @@ impl Engine {
         }
     }
 
-    /// Gives the index its number, whatever `index.number` says. The job builds it while writes go on.
+    /// Creates an index and returns the job that builds it without blocking writes. The index is assigned a new number,
+    /// and `index.number` is ignored.
     pub async fn create_index(&self, table: &Table, index: IndexDef) -> Result<Job, Error> {
         match self.meta(MetaCommand::CreateIndex { index }).await? {
             Applied::Indexes { indexes, .. } if !indexes.is_empty() => {
@@ -130,7 +132,7 @@ impl Engine {
         }
     }
 
-    /// The job of an index that is being built.
+    /// Returns the job of an index that is being built.
     pub fn index_job(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
         self.indexer.job_of(table, index)
     }
@@ -169,7 +171,8 @@ impl Engine {
         }
     }
 
-    /// `def.revision` is 1 for a new storage, else one more than that of the definition which it was made from.
+    /// Creates or alters a storage. `def.revision` must be 1 for a new storage, and otherwise one above the revision
+    /// that it was derived from.
     pub async fn put_storage(
         &self,
         mut def: StorageDef,
@@ -196,7 +199,7 @@ impl Engine {
         }
     }
 
-    /// Adds a line to the audit log.
+    /// Appends a record to the audit log.
     pub async fn audit(&self, record: AuditRecord) -> Result<(), Error> {
         done(self.meta(MetaCommand::Audit { record }).await?)
     }
@@ -216,7 +219,7 @@ impl Engine {
         }
     }
 
-    /// One query, or without a name all of the list.
+    /// Deletes the named query, or the whole list if `name` is `None`.
     pub async fn forget_queries(
         &self,
         user: UserId,
@@ -249,7 +252,7 @@ impl Engine {
         self.propose(GroupId::Meta, Command::Meta(command)).await
     }
 
-    /// The table that a command has just made or changed; gone if somebody has dropped it since.
+    /// Returns the table that a command has just created or altered. Fails if it has been dropped since.
     fn table_now(&self, def: &TableDef) -> Result<Arc<Table>, Error> {
         self.catalog()
             .table_by_number(def.number)

@@ -1,4 +1,5 @@
-//! Locks by key for conditional writes. Striped: two keys may share a lock, which costs a wait and nothing else.
+//! Row key locks for conditional writes. The locks are striped, so two keys may share one, which only causes an
+//! unnecessary wait.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -8,15 +9,16 @@ use kalam_model::RowKey;
 use kalam_store::Slice;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// A power of two, many times the number of statements that run at once.
+/// The number of locks: a power of two, and many times the number of concurrent statements.
 const STRIPES: usize = 1_024;
 
-/// Holds the locks of some keys.
+/// A guard that holds the locks of a set of keys.
 #[must_use]
 pub struct KeyGuard {
     _stripes: Vec<OwnedMutexGuard<()>>,
 }
 
+/// A fixed set of locks, to which keys are mapped by hash.
 pub(crate) struct KeyLocks {
     stripes: Vec<Arc<Mutex<()>>>,
 }
@@ -28,7 +30,7 @@ impl KeyLocks {
         }
     }
 
-    /// In ascending order of stripe, so that two statements never wait for each other.
+    /// Locks the keys in ascending stripe order, so that two statements cannot deadlock.
     pub(crate) async fn lock<'a>(
         &self,
         keys: impl IntoIterator<Item = (&'a Slice, &'a RowKey)>,

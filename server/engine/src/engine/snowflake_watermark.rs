@@ -1,8 +1,8 @@
 //! The highest timestamp used in a snowflake id, persisted so that ids keep increasing after a restart.
 //!
-//! Usually the last commit is newer than every id, and nothing is stored. Ids run ahead of the commits while the clock is
-//! behind, or when more ids are generated than fit into a millisecond. Commits do not follow them, because one user could
-//! then move the time of all rows.
+//! Usually the last commit is newer than every id, and nothing is stored. Ids run ahead of the commits while the clock
+//! is behind, or when more ids are generated than fit into a millisecond. Commits do not follow them, because one user
+//! could then move the time of all rows.
 
 use kalam_model::{Command, GroupId, MetaCommand, Timestamp};
 use kalam_store::Store;
@@ -25,12 +25,13 @@ impl SnowflakeWatermark {
         Ok(Self(Mutex::new(stored)))
     }
 
-    /// No row has a later id, unless it was written by a commit that is at least as late.
+    /// Returns the watermark. A row can have a later id only if its commit is at least as late as that id.
     pub fn get(&self) -> Timestamp {
         *self.0.lock()
     }
 
-    /// Call it before proposing a write at `time` whose rows may have ids up to `reached`.
+    /// Raises the watermark if needed. Call it before proposing a write at `time` whose rows may have ids up to
+    /// `reached`.
     pub async fn cover(
         &self,
         proposer: &impl Proposer,

@@ -1,13 +1,15 @@
-//! The thread `kalam-cold`, which does all work on files, and the handle through which statements ask it for some.
+//! The cold tier of a node: the `kalam-cold` thread, which changes all files in storages, and the handle through which
+//! statements request work from it.
 //!
 //! ```text
-//! commits ─ news ─> due: which slices? ─┐
-//!                                       ├─> run: a job's slices ─> plan: which seqs? ─> round: begin, write, add
-//! STORAGE FLUSH, COMPACT, CHECK ────────┘                                                       │
-//! DROP, ALTER, UPDATE, DELETE ─────────────> file_work: manifests, replaced files <─────────────┘
+//! commits ─> inbox ─> flush_policy ─┐
+//!                                   ├─> running_job ─> segment_plan ─> write_segments
+//! STORAGE FLUSH, COMPACT, CHECK ────┘                                        │
+//! DROP, ALTER, UPDATE, DELETE ────────> file_maintenance <───────────────────┘
 //! ```
 //!
-//! One thread, so that no file is being written while its folder is put in order. It sleeps while nothing is due.
+//! There is only one thread, so that no file is written while its directory is being reconciled. The thread sleeps
+//! while nothing is due.
 
 mod file_maintenance;
 mod flush_policy;
@@ -41,10 +43,10 @@ use crate::node_state::Published;
 use crate::options::EngineOptions;
 use crate::propose::LocalProposer;
 
-/// Requests that may wait for the thread.
+/// The capacity of the thread's request queue.
 const REQUESTS_MAX: usize = 256;
 
-/// The cold tier of a node.
+/// The handle of a node's cold tier thread.
 pub struct ColdTier {
     store: Store,
     jobs: Arc<Jobs>,
@@ -84,7 +86,7 @@ impl ColdTier {
         &self.jobs
     }
 
-    /// Starts a job over all slices of the tables. `parameters` are shown with it.
+    /// Starts a job over all slices of `tables`. `parameters` is shown in `system.jobs`.
     pub fn order(
         &self,
         order: Order,
@@ -99,7 +101,7 @@ impl ColdTier {
         Ok(job)
     }
 
-    /// Finds out whether this server can write, read, list and remove files there.
+    /// Tests whether this server can write, read, list and delete files in a storage.
     pub async fn probe(&self, storage: String) -> Result<Probe, Error> {
         self.ask(move |worker| {
             let probe = storage_admin::probe(&mut worker.tools, &storage)?;
@@ -111,14 +113,15 @@ impl ColdTier {
         .await
     }
 
-    /// Records that this data directory owns a new storage, so that no copy takes the lease before the first flush.
+    /// Records that this data directory owns a new storage, so that a copy of the directory cannot take the lease
+    /// before the first flush.
     pub(crate) async fn own_storage(&self, storage: String) -> Result<(), Error> {
         let store = self.store.clone();
         let owned = tokio::task::spawn_blocking(move || owner::take(&store, &storage));
         Ok(owned.await.map_err(|_| Error::ShuttingDown)??)
     }
 
-    /// Makes this server the one that writes there, whoever did before.
+    /// Takes over the write lease of a storage, regardless of its current holder.
     pub async fn take_lease(&self, storage: String) -> Result<(), Error> {
         self.ask(move |worker| {
             worker
@@ -129,19 +132,19 @@ impl ColdTier {
         .await
     }
 
-    /// Drops a storage that nothing names. Gives the reason if files had to be left in it.
+    /// Drops a storage that nothing refers to. If files had to be left in it, returns the reason.
     pub async fn drop_storage(&self, storage: String) -> Result<Option<Error>, Error> {
         self.ask(move |worker| storage_admin::remove(&mut worker.tools, &storage))
             .await
     }
 
-    /// Deletes the rows of a file that is damaged or missing, and says how many they were.
+    /// Deletes the rows of a damaged or missing segment file, and returns their number.
     pub async fn discard(&self, storage: String, path: String) -> Result<u64, Error> {
         self.ask(move |worker| storage_admin::discard(&mut worker.tools, storage, &path))
             .await
     }
 
-    /// Ends the jobs and joins the thread.
+    /// Fails the unfinished jobs and joins the thread.
     pub(crate) fn close(&self) {
         let Some(thread) = self.thread.lock().take() else {
             return;
@@ -178,7 +181,7 @@ impl ColdTier {
     }
 }
 
-/// If the queue is full, the thread is awake.
+/// Wakes the thread. A full queue means that it is already awake.
 fn wake(requests: &SyncSender<Request>) {
     let _ = requests.try_send(Box::new(|_| ()));
 }

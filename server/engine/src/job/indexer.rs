@@ -1,6 +1,7 @@
-//! The thread `kalam-index`, which builds indexes and sweeps entries out of them that count no more, one job at a time.
+//! The `kalam-index` thread, which builds indexes and sweeps stale entries out of them, one job at a time.
 //!
-//! The database says what is to be done, so a job that a stop or crash cuts short begins anew with the next start.
+//! The pending work is recorded in the database, so a job that a shutdown or crash interrupts starts over at the next
+//! start.
 
 mod build;
 mod stale_entries;
@@ -26,27 +27,29 @@ use crate::error::Error;
 use crate::node_state::Published;
 use crate::propose::LocalProposer;
 
-/// Entries of one command. Writers wait for it, a millisecond or two.
+/// The number of index entries per command. Other writers wait for such a command, which takes a millisecond or two.
 const COMMAND_ENTRIES: usize = 512;
 
-/// A sweep reads all entries of a slice, however few it removes. So sweeps rest this many times as long as they work.
+/// The pause after a sweep, as a multiple of its duration. A sweep reads all entries of a slice, however few it
+/// removes.
 const REST_PER_WORK: u32 = 10;
 
-/// Time before work is tried again that has failed.
+/// The delay before failed work is retried.
 const RETRY_AFTER: Duration = Duration::from_mins(1);
 
-/// Time before a build that waits for its storage is resumed. A paused bucket gets no request from that.
+/// The delay before a build that waits for its storage is resumed. Resuming sends no request to a paused bucket.
 const RESUME_AFTER: Duration = Duration::from_secs(2);
 
 /// The builds that wait for a storage.
 type Suspended = BTreeMap<IndexNumber, Build>;
 
-/// The handle of the thread.
+/// The handle of the index thread.
 pub(crate) struct Indexer {
     worker: Arc<Worker>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
+/// The state that the index thread shares with its handle.
 struct Worker {
     store: Store,
     proposer: Arc<LocalProposer>,
@@ -82,14 +85,14 @@ impl Indexer {
         })
     }
 
-    /// The job that builds an index.
+    /// Returns the job that builds an index, and wakes the thread.
     pub fn job_of(&self, table: &Table, index: &IndexDef) -> Result<Job, Error> {
         self.worker
             .job_of(table, index)
             .inspect(|_| self.worker.published.wake_indexer())
     }
 
-    /// Ends the thread. `close_files` is called before it is waited for, since it may be waiting for a bucket.
+    /// Stops the thread. `close_files` is called before joining it, because it may be waiting for a bucket.
     pub fn close(&self, close_files: impl FnOnce()) {
         self.worker.closing.store(true, Ordering::Release);
         self.worker.published.wake_indexer();
@@ -139,7 +142,7 @@ impl Worker {
                 suspended.extend(self.build(index, build)?.map(|build| (index.number, build)));
             }
         }
-        // The index of any other job that has still not ended was dropped before its turn.
+        // Any other job that is still unfinished belongs to an index that was dropped before its build started.
         for job in unfinished {
             if !suspended.values().any(|build| build.job.is_same(&job)) {
                 job.end(JobStatus::Cancelled, None);
@@ -148,7 +151,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Says how long no further sweep will be due.
+    /// Runs a sweep unless the pause after the last one is still in effect. Returns the time until the next sweep is
+    /// due.
     fn sweep_if_rested(&self, rested_at: &mut Instant) -> Result<Duration, Error> {
         let begun = Instant::now();
         if begun >= *rested_at {
@@ -176,7 +180,7 @@ impl Worker {
         }
     }
 
-    /// Has apply add or remove entries, unless the job is to stop.
+    /// Proposes a command that adds or removes these entries. Fails if the job was killed or the engine is closing.
     fn settle(
         &self,
         job: &Job,

@@ -1,5 +1,5 @@
-//! The jobs of this run, for `system.jobs` and KILL JOB. They are in memory only: after a restart the data says what is left
-//! to do.
+//! The list of jobs since startup, for `system.jobs` and KILL JOB. It is kept in memory only: after a restart, the
+//! remaining work is derived from the data.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,15 +9,16 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 
-/// Jobs that are remembered, and that statements may leave waiting.
+/// The number of jobs that are kept in the list. It also limits the unfinished jobs that statements may queue.
 const JOBS_MAX: usize = 1_000;
 
+/// The type of a background job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobKind {
     Flush,
     Compact,
     Check,
-    /// Builds an index, or removes entries that count no more.
+    /// Builds an index, or removes its stale entries.
     Index,
 }
 
@@ -42,11 +43,12 @@ impl JobKind {
     }
 }
 
+/// The state of a job, as shown in `system.jobs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobStatus {
     Queued,
     Running,
-    /// All that is left waits for a storage.
+    /// All remaining work is waiting for an unavailable storage.
     Retrying,
     Completed,
     Failed,
@@ -76,7 +78,7 @@ pub fn table_job_parameters(table: &TableId, mut others: serde_json::Value) -> s
     others
 }
 
-/// A job at one moment.
+/// A snapshot of a job's status and progress.
 #[derive(Clone, Debug)]
 pub struct JobInfo {
     pub id: String,
@@ -86,23 +88,23 @@ pub struct JobInfo {
     pub parameters: serde_json::Value,
     /// From 0 to 1.
     pub progress: f64,
-    /// Rows that left RocksDB.
+    /// The number of rows moved out of RocksDB.
     pub flushed_rows: u64,
-    /// Index entries that were added or removed.
+    /// The number of index entries added or removed.
     pub entries: u64,
-    /// Files that were written or checked, and their bytes.
+    /// The number of files written or checked. `bytes` is their total size.
     pub files: u64,
     pub bytes: u64,
-    /// Path and finding of each segment that cannot be read, by its name.
+    /// The path and error of each unreadable segment, by segment name.
     pub damaged: BTreeMap<SeqId, (String, String)>,
-    /// Why it has failed or waits. For administrators.
+    /// The reason why the job failed or is waiting, worded for administrators.
     pub error: Option<(ErrorCode, String)>,
     pub created_at: Timestamp,
     pub started_at: Option<Timestamp>,
     pub finished_at: Option<Timestamp>,
 }
 
-/// One job. Clones share it.
+/// A handle to a job. Clones refer to the same job.
 #[derive(Clone)]
 pub struct Job(watch::Sender<JobInfo>);
 
@@ -112,7 +114,7 @@ impl Job {
         self.read(JobInfo::clone)
     }
 
-    /// Waits until the job has ended, or can only wait for a storage.
+    /// Waits until the job has finished, or is blocked by an unavailable storage.
     pub async fn settled(&self) -> JobInfo {
         let is_settled =
             |info: &JobInfo| !matches!(info.status, JobStatus::Queued | JobStatus::Running);
@@ -136,7 +138,7 @@ impl Job {
         self.read(|info| info.finished_at.is_some())
     }
 
-    /// False, and nothing changes, if the job has ended.
+    /// Modifies the job's info. If the job has finished, changes nothing and returns false.
     pub(super) fn update(&self, change: impl FnOnce(&mut JobInfo)) -> bool {
         self.0
             .send_if_modified(|info| info.finished_at.is_none().then(|| change(info)).is_some())
@@ -159,7 +161,7 @@ impl Job {
     }
 }
 
-/// The newest jobs, oldest first.
+/// The most recent jobs, oldest first.
 #[derive(Default)]
 pub struct Jobs(Mutex<VecDeque<Job>>);
 
@@ -169,7 +171,7 @@ impl Jobs {
         self.0.lock().iter().map(Job::info).collect()
     }
 
-    /// The job stops within a few thousand rows. What it has done stays.
+    /// Cancels a job. It stops within a few thousand rows, and its completed work is not undone.
     pub fn kill(&self, id: &str) -> Result<(), Error> {
         match self
             .0
@@ -183,7 +185,7 @@ impl Jobs {
         }
     }
 
-    /// Tables have two automatic jobs each at most, which need not ask.
+    /// Fails if too many jobs are unfinished. Automatic jobs skip this check, because each table has at most two.
     pub(super) fn check_room(&self) -> Result<(), Error> {
         let unfinished = self.0.lock().iter().filter(|job| !job.has_ended()).count();
         if unfinished < JOBS_MAX {
@@ -197,7 +199,7 @@ impl Jobs {
         Self::push(&mut self.0.lock(), kind, parameters)
     }
 
-    /// The job with these parameters, whoever asks for it first.
+    /// Returns the job with these parameters, and creates it if it does not exist.
     pub(super) fn find_or_add(
         &self,
         kind: JobKind,
@@ -244,7 +246,7 @@ impl Jobs {
         Ok(job)
     }
 
-    /// The jobs of a kind that have not ended.
+    /// Returns the unfinished jobs of one type.
     pub(super) fn unfinished(&self, kind: JobKind) -> Vec<Job> {
         self.0
             .lock()

@@ -1,5 +1,8 @@
-//! Removes what has outlived its time: rows of STREAM tables, messages of topics, tombstones, answers of requests, refresh families, audit
-//! records, and what dropped users leave. Reads the clock and proposes cuts; what is below a cut, apply decides (I2).
+//! The retention job, which removes expired data: STREAM rows, topic messages, tombstones, stored responses of
+//! idempotent requests, refresh token families, audit records and the data of dropped users.
+//!
+//! The job reads the clock and proposes commands that contain a cutoff. `apply` decides what lies below the cutoff, so
+//! it stays deterministic (I2).
 
 mod erasure;
 mod topics;
@@ -22,31 +25,34 @@ use crate::node_state::Published;
 use crate::options::EngineOptions;
 use crate::propose::LocalProposer;
 
-/// How often the job looks for what is due. Expired rows of STREAM tables are invisible before they are removed.
+/// How often the job checks for due work. Expired STREAM rows are hidden even before they are removed.
 const TICK_MS: u64 = 10 * SECOND_MS;
 
-/// Time between two removals of everything but STREAM rows; none of it is urgent.
+/// The interval for removing everything except STREAM rows and topic messages. None of it is urgent.
 const SLOW_INTERVAL_MS: u64 = 60 * 60 * SECOND_MS;
 
-/// The first of them: soon, since a server may be started more often than that, but not while it is busy starting.
+/// The delay before the first such removal. It is short, because a server may be restarted more often than the
+/// interval, but it avoids the busy time of startup.
 const SLOW_FIRST_MS: u64 = 5 * 60 * SECOND_MS;
 
-/// Longest time between two removals from a STREAM table that gets rows.
+/// The longest interval between removals from a STREAM table that receives rows.
 const STREAM_INTERVAL_MS_MAX: u64 = 60 * SECOND_MS;
 
-/// A table's rows are removed this many times per TTL, at least as often as a bucket ends.
+/// The number of removals from a STREAM table per TTL, which is at least one per time bucket.
 const REMOVALS_PER_TTL: u64 = 64;
 
 const SECOND_MS: u64 = 1_000;
 const HOUR_MS: u64 = 3_600 * SECOND_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
+/// The signal that stops the thread.
 #[derive(Default)]
 struct Stop {
     closing: Mutex<bool>,
     changed: Condvar,
 }
 
+/// The handle of the retention thread.
 pub(crate) struct Retention {
     stop: Arc<Stop>,
     job: Arc<Mutex<Job>>,
@@ -104,7 +110,7 @@ impl Retention {
 }
 
 impl Stop {
-    /// Waits for the next tick; true to stop.
+    /// Waits for the next tick. Returns true if the thread must stop.
     fn wait(&self) -> bool {
         let mut closing = self.closing.lock();
         if !*closing {
@@ -119,7 +125,7 @@ impl Stop {
     }
 }
 
-/// The thread's own state.
+/// The state of the retention thread.
 struct Job {
     store: Store,
     proposer: Arc<LocalProposer>,
@@ -147,7 +153,7 @@ impl Job {
         erased
     }
 
-    /// Again until nothing is left of what the command removes. Others write between two rounds.
+    /// Proposes a command repeatedly until it has nothing left to remove. Other writes can commit in between.
     fn propose(&self, command: &Command) -> Result<(), Error> {
         loop {
             let applied = self.proposer.propose_blocking(command.clone())?;
@@ -158,7 +164,7 @@ impl Job {
     }
 }
 
-/// What is due when.
+/// The retention periods, and the time at which each kind of removal is due.
 struct Plan {
     request_ms: u64,
     audit_ms: u64,
@@ -167,14 +173,15 @@ struct Plan {
     streams: BTreeMap<TableNumber, StreamState>,
     topics: topics::Expiry,
     erasure: erasure::Erasure,
-    /// Accounts that were purged until then are erased, or wait in `erasure`.
+    /// The time up to which all purged accounts are either erased or queued in `erasure`.
     purges_known_until: Timestamp,
 }
 
+/// The removal progress of one STREAM table.
 #[derive(Clone, Copy, Default)]
 struct StreamState {
     due_ms: u64,
-    /// Buckets that end here or earlier were removed.
+    /// The last cutoff. Time buckets that end at or before it have been removed.
     cut: SeqId,
 }
 
@@ -235,9 +242,11 @@ impl Plan {
         Ok(commands)
     }
 
-    /// Below which seq the rows of a STREAM table have ended. Nothing if no bucket with rows can be left, or it is not time
-    /// yet. `versions` are those of the table, the current one last: rows that were written with a longer TTL are in
-    /// longer buckets.
+    /// Returns the seq below which the rows of a STREAM table have expired. Returns `None` if no bucket with rows can
+    /// be left, or no removal is due yet.
+    ///
+    /// `versions` is the table's history, with the current version last. It matters because rows that were written with
+    /// a longer TTL are in longer buckets.
     fn expire(&mut self, versions: &[Arc<TableDef>], newest: SeqId, now_ms: u64) -> Option<SeqId> {
         let table = versions.last()?;
         let ttl_ms = u64::from(table.options.ttl_seconds?) * SECOND_MS;
@@ -252,7 +261,7 @@ impl Plan {
         Some(state.cut)
     }
 
-    /// Of accounts that were dropped so long ago that they cannot be restored.
+    /// Returns the commands that purge accounts whose grace period after DROP USER has expired.
     fn purge_users(&mut self, store: &Store, now_ms: u64) -> Result<Vec<Command>, Error> {
         let (now, restorable) = (before(now_ms, 0), before(now_ms, self.user_ms));
         let mut commands = Vec::new();
@@ -277,7 +286,8 @@ impl Plan {
     }
 }
 
-/// Looks for the families here, so that the writer need not read all of them.
+/// Returns the commands that remove expired refresh token families. The search runs here, so that the writer thread
+/// does not have to read all families.
 fn purge_families(store: &Store, ended_before: Timestamp) -> Result<Vec<Command>, Error> {
     let mut ended = Vec::new();
     meta::REFRESH_FAMILIES.visit(&store.snapshot(), &Whole, |family| {
@@ -295,7 +305,8 @@ fn purge_families(store: &Store, ended_before: Timestamp) -> Result<Vec<Command>
     Ok(commands.collect())
 }
 
-/// Looks for the scopes here, so that the writer need not go through all of the table.
+/// Returns the commands that remove old tombstones. The search for scopes runs here, so that the writer thread does not
+/// have to scan the table.
 fn purge_tombstones(
     store: &Store,
     table: TableNumber,

@@ -1,8 +1,8 @@
-//! One connection, seen from the server, as a state machine without I/O: what its peer says, what its subscriptions are
-//! told, and what happens when time passes go in; frames to send and work to do come out.
+//! The server side of one WebSocket connection, as a state machine without I/O. Its inputs are client messages,
+//! subscription events and timers. Its outputs are frames to send and work to run.
 //!
-//! The driver feeds one input, then drains [`Conn::poll_output`] in order: an output is done before the next is asked
-//! for, so that a slow socket holds back the reading of further rows (I7).
+//! The driver supplies one input and then drains [`Conn::poll_output`] in order. It completes each output before
+//! polling the next, so a slow socket applies backpressure to the reading of rows (I7).
 
 mod auth;
 mod subscription;
@@ -25,38 +25,38 @@ use auth::Access;
 pub use auth::Identity;
 use subscription::Subscriptions;
 
-/// What an error stands for that is about no subscription.
+/// Placeholder subscription ids for errors that concern no particular subscription.
 const ABOUT_SUBSCRIBE: &str = "subscribe";
 const ABOUT_PROTOCOL: &str = "protocol";
 const ABOUT_RATE: &str = "rate_limit";
 
-/// Close codes of RFC 6455, and one of our own.
+/// WebSocket close codes from RFC 6455, and one that is specific to KalamDB.
 mod close {
     pub(super) const PROTOCOL: u16 = 1_002;
     pub(super) const POLICY: u16 = 1_008;
     pub(super) const TOO_LARGE: u16 = 1_009;
-    /// The token has ended or its account has changed: authenticate again.
+    /// The token has expired or its account has changed. The client must authenticate again.
     pub(super) const UNAUTHENTICATED: u16 = 4_401;
 }
 
-/// Bounds of a connection.
+/// The limits and timeouts of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnOptions {
-    /// Time to authenticate in.
+    /// The time that a client has to authenticate.
     pub auth_timeout_ms: u64,
-    /// Subscriptions at the same time.
+    /// The maximum number of concurrent subscriptions.
     pub subscriptions_max: usize,
-    /// Messages that the peer may send in a second.
+    /// The maximum number of client messages per second.
     pub messages_per_second: Option<u32>,
-    /// Silence after which the peer is pinged.
+    /// The idle time after which the client is pinged.
     pub ping_after_ms: u64,
-    /// Silence after a ping, after which the connection ends.
+    /// The time after an unanswered ping at which the connection is closed.
     pub ping_timeout_ms: u64,
-    /// How long a load waits for its client before it gives its snapshot back.
+    /// How long a database snapshot is held while waiting for the client to request the next batch.
     pub load_timeout_ms: u64,
-    /// Rows of a batch, if the client does not say.
+    /// The default number of rows per batch.
     pub batch_rows: u32,
-    /// Changes that may wait for the connection, and for each subscription that is not live yet.
+    /// The limits on queued changes. They apply to the connection, and to each subscription that is not live yet.
     pub waiting: Bounds,
 }
 
@@ -75,47 +75,47 @@ impl Default for ConnOptions {
     }
 }
 
-/// What the driver is to do.
+/// An action for the driver to perform.
 pub enum Output {
     /// Send a message.
     Send(Frame),
-    /// Send a message as it is, never compressed: the peer does not know what was agreed on yet.
+    /// Send a message uncompressed, because the client does not know the negotiated protocol yet.
     SendPlain(Frame),
-    /// Find out who that is; answer with [`Conn::authenticated`] or [`Conn::auth_refused`], and take no message before:
-    /// a client may go ahead.
+    /// Verify the credentials, then call [`Conn::authenticated`] or [`Conn::auth_refused`]. Pass in no further message
+    /// until then, because a client may send messages without waiting.
     Authenticate(Credentials),
-    /// Look the account up again; answer with [`Conn::rechecked`].
+    /// Look up the account again, then call [`Conn::rechecked`].
     Recheck(UserId),
-    /// Run it on a thread that may block; answer with [`Conn::loaded`].
+    /// Run the job on a thread that may block, then call [`Conn::loaded`].
     Load(LoadJob),
-    /// Run it as [`Conn::caller`]; answer with [`Conn::send`].
+    /// Run the query as [`Conn::caller`], then pass the response to [`Conn::send`].
     Query(Query),
-    /// Answer the query of that id with an error.
+    /// Respond to the query with this id with an error.
     RefuseQuery { id: String, error: ServerError },
     /// Send a ping frame.
     Ping,
-    /// Close the connection. Nothing comes after it.
+    /// Close the connection. This is the last output.
     Close { code: u16, reason: String },
 }
 
-/// The server's side of a connection. Everything that it has ends when it is dropped.
+/// The server side of a connection. Dropping it removes all of its subscriptions.
 pub struct Conn {
     live: Arc<Live>,
     number: u64,
     queue: Arc<ConnQueue>,
     options: Arc<ConnOptions>,
     access: Access,
-    /// When the access ends, also for a client that cannot renew it.
+    /// The time at which the connection is closed, even if the client does not support token renewal.
     cut_off_at: Option<Timestamp>,
     protocol: Protocol,
     bytes: BytesEncoding,
-    /// Whether the client asked for a protocol at all.
+    /// Whether the client requested a protocol explicitly.
     negotiated: bool,
     subscriptions: Subscriptions,
     output: VecDeque<Output>,
     heard_at: Timestamp,
     pinged_at: Option<Timestamp>,
-    /// Messages since the second began.
+    /// The start of the current rate limit second, and the number of messages since then.
     messages: (Timestamp, u32),
 }
 
@@ -155,13 +155,13 @@ impl Conn {
         }
     }
 
-    /// Where events come from. Call [`take_events`](Self::take_events) when it notifies.
+    /// Returns the connection's event queue. Call [`take_events`](Self::take_events) when it notifies.
     #[must_use]
     pub fn queue(&self) -> &Arc<ConnQueue> {
         &self.queue
     }
 
-    /// Who is connected.
+    /// Returns the authenticated caller.
     #[must_use]
     pub fn caller(&self) -> Option<&Caller> {
         self.access.caller()
@@ -172,19 +172,20 @@ impl Conn {
         self.caller().is_some()
     }
 
-    /// How messages are read and written from here on.
+    /// Returns the serialization of all further messages.
     #[must_use]
     pub fn serialization(&self) -> Serialization {
         self.protocol.serialization
     }
 
-    /// How the values of BYTES columns are written.
+    /// Returns the encoding of BYTES values.
     #[must_use]
     pub fn bytes_encoding(&self) -> BytesEncoding {
         self.bytes
     }
 
-    /// Has no effect after authentication, so that all rows of a connection have the same form.
+    /// Sets the encoding of BYTES values. It has no effect after authentication, so that all rows of a connection have
+    /// the same form.
     pub fn set_bytes_encoding(&mut self, bytes: BytesEncoding) {
         if !self.is_authenticated() {
             self.bytes = bytes;
@@ -196,7 +197,7 @@ impl Conn {
         self.protocol.compression
     }
 
-    /// What to do next. Nothing comes after [`Output::Close`].
+    /// Returns the next action. There is none after [`Output::Close`].
     pub fn poll_output(&mut self) -> Option<Output> {
         let output = self.output.pop_front();
         if self.output.is_empty() {
@@ -205,14 +206,14 @@ impl Conn {
         output
     }
 
-    /// A frame came, of whatever kind.
+    /// Records that a frame of any type was received.
     pub fn heard(&mut self, now: Timestamp) {
         self.heard_at = now;
         self.pinged_at = None;
         self.queue.heard(now);
     }
 
-    /// A message came.
+    /// Handles a client message.
     pub fn handle_message(&mut self, message: ClientMessage, now: Timestamp) {
         if self.access.is_closed() {
             return;
@@ -232,7 +233,8 @@ impl Conn {
         }
     }
 
-    /// The peer sends too much. What has an id is refused by it: the rest of the connection need not care.
+    /// Rejects a message that exceeds the rate limit. If it has an id, the error carries that id, so that the client's
+    /// other queries and subscriptions are unaffected.
     fn refuse_message(&mut self, message: ClientMessage) {
         const TOO_MANY: &str = "too many messages a second";
         let about = match message {
@@ -242,7 +244,7 @@ impl Conn {
                 return self.output.push_back(Output::RefuseQuery { id, error });
             }
             ClientMessage::Subscribe { subscription } if subscription.id.is_valid() => {
-                // It was to take the place of one with the same id.
+                // The rejected subscription would have replaced the one with the same id.
                 self.subscriptions.remove_id(&subscription.id);
                 subscription.id
             }
@@ -283,7 +285,7 @@ impl Conn {
         *count <= limit
     }
 
-    /// A frame came that is no message.
+    /// Handles a frame that could not be decoded.
     pub fn handle_bad_message(&mut self, error: &CodecError) {
         if self.access.is_closed() {
             return;
@@ -304,7 +306,7 @@ impl Conn {
         }
     }
 
-    /// A message came that is larger than allowed.
+    /// Handles a message that exceeds the size limit.
     pub fn handle_oversized(&mut self) {
         if self.access.is_closed() {
             return;
@@ -317,14 +319,14 @@ impl Conn {
         self.close(close::TOO_LARGE, "the message is too large");
     }
 
-    /// Sends what the driver has made: the answer to a query.
+    /// Queues a frame from the driver, such as the response to a query.
     pub fn send(&mut self, frame: Frame) {
         if !self.access.is_closed() {
             self.output.push_back(Output::Send(frame));
         }
     }
 
-    /// Something may be in the queue.
+    /// Processes the events in the connection's queue.
     pub fn take_events(&mut self, now: Timestamp) {
         if self.access.is_closed() {
             return;
@@ -350,7 +352,7 @@ impl Conn {
         }
     }
 
-    /// Time has passed.
+    /// Handles the timeouts that have elapsed.
     pub fn timer(&mut self, now: Timestamp) {
         if self.access.is_closed() {
             return;
@@ -360,7 +362,8 @@ impl Conn {
         self.subscription_timer(now);
     }
 
-    /// Nobody is closed who was not pinged: after a pause of the whole machine, everybody was silent for long.
+    /// Pings an idle client, and closes the connection if the ping times out. The ping always comes first, because
+    /// every client appears idle after the whole machine was paused.
     fn silence_timer(&mut self, now: Timestamp) {
         let since_ms = |then: Timestamp| now.unix_ms().saturating_sub(then.unix_ms());
         match self.pinged_at {
@@ -375,7 +378,7 @@ impl Conn {
         }
     }
 
-    /// When to call [`timer`](Self::timer) next, if nothing else happens.
+    /// Returns when to call [`timer`](Self::timer) next, unless another input arrives first.
     #[must_use]
     pub fn deadline(&self) -> Option<Timestamp> {
         if self.access.is_closed() {
@@ -409,7 +412,7 @@ impl Conn {
         });
     }
 
-    /// The last output.
+    /// Closes the connection. This is the last output.
     fn close(&mut self, code: u16, reason: &str) {
         self.access = Access::Closed;
         self.subscriptions = Subscriptions::default();
@@ -430,7 +433,7 @@ impl Conn {
         }
     }
 
-    /// A job is done.
+    /// Handles the result of a load job.
     pub fn loaded(&mut self, loaded: Loaded, now: Timestamp) {
         if !self.access.is_closed() {
             self.went(loaded, now);

@@ -1,4 +1,5 @@
-//! Messages of a subscription that hold more than rows: its acknowledgement, and what happens to a window.
+//! Encodes the subscription messages that carry more than plain rows: the acknowledgement, and changes to a LIMIT
+//! window.
 
 use kalam_link_core::codec::{ChangeBody, ChangeParts, Frame};
 use kalam_link_core::message::{
@@ -59,8 +60,8 @@ pub(crate) fn acknowledgement(
     }
 }
 
-/// Has rows told apart by `_seq`. A window of a STREAM table counts every row, also several of one key: a client that
-/// showed only the newest of each would show too few.
+/// Removes the key from an acknowledgement, so that the client identifies rows by `_seq`. A window on a STREAM table
+/// counts every row, even several with the same key. A client that kept only the newest row per key would show too few.
 pub(crate) fn without_key(ack: &mut SubscriptionAck) {
     ack.key.clear();
     for field in &mut ack.schema {
@@ -100,7 +101,7 @@ fn schema(query: &LiveQuery, def: &kalam_model::TableDef) -> Vec<Field> {
         .collect()
 }
 
-/// Writes what happens to a window.
+/// An encoder for the changes to a LIMIT window.
 pub(crate) struct ShiftEncoder<'a> {
     pub(crate) feed: &'a Feed,
     pub(crate) id: &'a SubscriptionId,
@@ -109,7 +110,8 @@ pub(crate) struct ShiftEncoder<'a> {
 }
 
 impl ShiftEncoder<'_> {
-    /// `seq` is that of the change behind it, or of the snapshot that it was found in.
+    /// Encodes one window change. `seq` belongs to the row change that caused it, or to the snapshot in which it was
+    /// found.
     pub(crate) fn frame(&self, shift: &Shift, seq: SeqId, more: bool) -> Frame {
         let serialization = self.protocol.serialization;
         let shape: &Shape = &self.feed.shape;
@@ -148,7 +150,8 @@ impl ShiftEncoder<'_> {
     }
 }
 
-/// A change as that client understands it. `more`: with it alone the client's rows are those of no moment.
+/// Encodes a change for the client's protocol features. `more` is true if further changes must follow before the
+/// client's rows are consistent.
 pub(crate) fn change_frame(
     protocol: &Protocol,
     id: &SubscriptionId,

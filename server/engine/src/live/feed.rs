@@ -1,4 +1,5 @@
-//! One live query on one slice: the query, who subscribes to it, and what each change of the slice means to it.
+//! A feed: one live query on one slice, shared by all subscriptions to that query. It determines how each row change
+//! affects the query's result.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,14 +17,14 @@ use super::row_security::Viewer;
 use super::system_tables::is_served;
 use crate::catalog::{Catalog, Table};
 
-/// What queries have in common that select and order alike: all but their filter and their limit.
+/// The projection and order of a query, without its filter and limit. Feeds that agree on them share one instance.
 #[derive(Debug)]
 pub(crate) struct Shape {
     pub(crate) table: Arc<Table>,
-    /// Without filter and limit.
+    /// The query without its filter and limit.
     pub(crate) query: LiveQuery,
     row: RowEncoder,
-    /// What is left of a row that was deleted earlier: its key.
+    /// The encoder for the primary key, which is all that remains of a row that was deleted earlier.
     key: RowEncoder,
     /// Whether the table has a BYTES column. If not, all clients share one encoding of each change.
     has_bytes: bool,
@@ -69,7 +70,7 @@ impl Shape {
         self.append(&self.row, (serialization, bytes), cells, seq, out);
     }
 
-    /// The old values of a delete of which nothing else is known. `key` has the values of the primary key.
+    /// Encodes the old values of a delete of which only the primary key is known.
     pub(crate) fn append_key(
         &self,
         serialization: Serialization,
@@ -97,41 +98,43 @@ impl Shape {
         }
     }
 
-    /// Whether rows in this encoding can differ from rows in the default encoding.
+    /// Returns whether rows in this encoding can differ from rows in the default encoding.
     fn converts(&self, bytes: BytesEncoding) -> bool {
         self.has_bytes && bytes == BytesEncoding::Base64
     }
 }
 
-/// Tells queries apart that give the same rows in the same form to all who subscribe.
+/// The identity of a feed. Subscriptions with equal keys get the same rows in the same form.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FeedKey {
     pub(crate) slice: Arc<Slice>,
     pub(crate) schema_version: u32,
-    /// So no text makes a feed without a permit one of those who need one.
+    /// Whether policies apply. It is separate from `text`, so that no query text can make a restricted caller share an
+    /// unrestricted feed.
     pub(crate) has_viewer: bool,
-    /// SQL, parameters and, if the query or its rows depend on it, the user.
+    /// The SQL, the parameters and, if the query or its rows depend on it, the user.
     pub(crate) text: Arc<str>,
 }
 
-/// A live query on a slice. There may be a million, each with a text of its own: what can be shared or worked out is not
-/// kept here.
+/// A live query on a slice. There can be a million feeds, each with its own query text, so this holds nothing that can
+/// be shared or derived.
 pub(crate) struct Feed {
     pub(crate) key: FeedKey,
     pub(crate) shape: Arc<Shape>,
-    /// None lets every row pass.
+    /// The WHERE clause. `None` matches every row.
     pub(crate) predicate: Option<Predicate>,
-    /// None unless policies hide rows from the subscribers, who are all one user then.
+    /// The row-level security state, if policies restrict the rows. All subscribers are then the same user.
     pub(crate) viewer: Option<Box<Viewer>>,
-    /// Rows of the window, if it is one.
+    /// The LIMIT, if the query is a window.
     pub(crate) limit: Option<u16>,
-    /// The beginning of the text that is SQL.
+    /// The length of the SQL at the start of the key's text.
     pub(crate) sql_bytes: u32,
     pub(crate) params: Box<[serde_json::Value]>,
     pub(crate) subscribers: Mutex<Subscribers>,
 }
 
-/// Who subscribes to a feed. Each knows its place, so that one of a hundred thousand is found at once when it leaves.
+/// The subscribers of a feed. Each stores its own position, so that removing one of a hundred thousand takes constant
+/// time.
 #[derive(Default)]
 pub(crate) struct Subscribers(Vec<Arc<Subscriber>>);
 
@@ -139,20 +142,20 @@ impl Subscribers {
     pub(crate) fn add(&mut self, subscriber: &Arc<Subscriber>) {
         subscriber.place.store(self.0.len(), Ordering::Relaxed);
         if self.0.is_empty() {
-            // Most queries with a text of their own have one subscriber for ever.
+            // Most distinct queries only ever have one subscriber.
             self.0.reserve_exact(1);
         }
         self.0.push(Arc::clone(subscriber));
     }
 
-    /// Takes out one that was added. True if it was the last.
+    /// Removes a subscriber, which must have been added. Returns true if it was the last one.
     pub(crate) fn remove(&mut self, subscriber: &Subscriber) -> bool {
         let place = subscriber.place.load(Ordering::Relaxed);
         self.0.swap_remove(place);
         if let Some(moved) = self.0.get(place) {
             moved.place.store(place, Ordering::Relaxed);
         }
-        // Room for a thousand is worth giving back, for a few it is not.
+        // Shrinking is worthwhile only when much capacity is unused.
         if self.0.capacity() > 4 * self.0.len().max(16) {
             self.0.shrink_to(self.0.len() * 2);
         }
@@ -168,7 +171,7 @@ impl Subscribers {
     }
 }
 
-/// How far a subscription is, for those who look at it from outside.
+/// The phase of a subscription, as shown in `system.live`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Status {
@@ -187,19 +190,19 @@ impl Status {
     }
 }
 
-/// One subscription, as its feed and its connection share it.
+/// The state of a subscription that its feed and its connection share.
 pub(crate) struct Subscriber {
     pub(crate) queue: Arc<ConnQueue>,
     pub(crate) slot: Slot,
     pub(crate) id: SubscriptionId,
     pub(crate) created_at: Timestamp,
     pub(crate) options: SubscribeOptions,
-    /// Among the subscribers of its feed; theirs to change.
+    /// The position in the feed's `Subscribers`, which maintains it.
     place: AtomicUsize,
     status: AtomicU8,
     last_seq: AtomicU64,
     changes: AtomicU64,
-    /// Milliseconds since 1970; 0 before the first.
+    /// The time of the last change in Unix milliseconds, or 0 before the first.
     updated_ms: AtomicU64,
 }
 
@@ -237,7 +240,7 @@ impl Subscriber {
         }
     }
 
-    /// Everything up to `seq` was sent.
+    /// Records that everything up to `seq` has been sent.
     pub(crate) fn sent(&self, seq: SeqId) {
         self.last_seq.store(seq.0, Ordering::Relaxed);
     }
@@ -259,7 +262,7 @@ impl Subscriber {
         Some(self.updated_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)
     }
 
-    /// How `system.live` and KILL LIVE QUERY name it.
+    /// Returns the id that `system.live` and KILL LIVE QUERY use.
     pub(crate) fn live_id(&self) -> String {
         format!("{}-{}", self.queue.connection(), self.slot)
     }
@@ -274,7 +277,8 @@ impl Feed {
         &self.key.text[..self.sql_bytes as usize]
     }
 
-    /// What a change of the slice means to the query: nothing, or a change of its result. An error is the query's.
+    /// Returns how a row change affects the query's result, if at all. An error comes from evaluating the query's
+    /// filter.
     pub(crate) fn judge(&self, change: &Change) -> Result<Option<Effect>, kalam_sql::Error> {
         Ok(match &change.kind {
             ChangeKind::Insert { new } => self
@@ -283,7 +287,7 @@ impl Feed {
             ChangeKind::Delete { old, old_seq } => self
                 .matches(old, *old_seq)?
                 .then_some(Effect::Delete { reason: None }),
-            // Both rows are looked at: the change may lead into the filter or out of it (I6).
+            // Both versions are checked, because an update can move a row into or out of the filter (I6).
             ChangeKind::Update { old, new, old_seq } => {
                 match (self.matches(old, *old_seq)?, self.matches(new, change.seq)?) {
                     (true, true) => Some(Effect::Update),
@@ -299,7 +303,7 @@ impl Feed {
         })
     }
 
-    /// The filter never sees a row that the permit hides (I16).
+    /// Returns whether a row is in the result. The query's filter never sees a row that the policies hide (I16).
     pub(crate) fn matches(&self, row: &Row, seq: SeqId) -> Result<bool, kalam_sql::Error> {
         if self.permit().is_some_and(|permit| !permit.admits(&row.0)) {
             return Ok(false);
@@ -313,19 +317,19 @@ impl Feed {
         self.viewer.as_ref().map(|viewer| &viewer.permit)
     }
 
-    /// Whether it has ended because its user's memberships changed.
+    /// Returns whether the feed was closed because its user's memberships changed.
     pub(crate) fn is_outdated(&self) -> bool {
         self.viewer.as_deref().is_some_and(Viewer::is_outdated)
     }
 
-    /// Its subscribers read what they missed from storage.
+    /// Makes all subscribers read their missed changes from storage.
     pub(crate) fn overflow(&self) {
         for subscriber in self.subscribers.lock().iter() {
             subscriber.queue.overflow(subscriber.slot);
         }
     }
 
-    /// Whether the table is there with the schema that the feed has.
+    /// Returns whether the table still exists with the feed's schema version.
     pub(crate) fn is_current(&self, catalog: &Catalog) -> bool {
         let number = self.key.slice.table();
         is_served(number)
@@ -334,7 +338,8 @@ impl Feed {
                 .is_some_and(|table| table.def.schema_version <= self.key.schema_version)
     }
 
-    /// A window is kept by the server; everything else follows from the changes.
+    /// Returns whether the query has a LIMIT. The server maintains such a window, while any other result follows from
+    /// the changes alone.
     pub(crate) fn is_window(&self) -> bool {
         self.limit.is_some()
     }
@@ -343,7 +348,7 @@ impl Feed {
         self.table().def.options.ttl_seconds
     }
 
-    /// Before which the rows of a STREAM table have expired.
+    /// Returns the seq below which the rows of a STREAM table have expired.
     pub(crate) fn expired_below(&self, now: Timestamp) -> Option<SeqId> {
         let options = &self.table().def.options;
         options
@@ -352,7 +357,7 @@ impl Feed {
     }
 }
 
-/// What a change does to the result of a query.
+/// The effect of a row change on a query's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     Insert { reason: Option<ChangeReason> },
@@ -360,21 +365,22 @@ pub(crate) enum Effect {
     Delete { reason: Option<ChangeReason> },
 }
 
-/// A change on its way to those who subscribe to feeds of one shape. Encoded at most once in each form, by whoever sends it first.
+/// A change that is queued for the subscribers of feeds with the same shape. It is encoded at most once per format, by
+/// the first connection that sends it.
 #[derive(Debug)]
 pub(crate) struct Routed {
     pub(crate) change: Arc<Change>,
     pub(crate) effect: Effect,
-    /// Whether later changes of the same commit concern the feed.
+    /// Whether later changes of the same commit affect the feed.
     pub(crate) more: bool,
     shape: Arc<Shape>,
     bytes: usize,
     bodies: Bodies,
-    /// Boxed, because few tables have BYTES columns.
+    /// The encodings with base64 BYTES values. They are boxed because few tables have BYTES columns.
     base64_bodies: OnceLock<Box<Bodies>>,
 }
 
-/// A change in each serialization.
+/// The cached encoding of a change in each serialization.
 #[derive(Debug, Default)]
 struct Bodies {
     json: OnceLock<ChangeBody>,
@@ -383,7 +389,7 @@ struct Bodies {
 
 impl Routed {
     pub(crate) fn new(change: Arc<Change>, shape: Arc<Shape>, effect: Effect, more: bool) -> Self {
-        // Room for the object itself and what stands around rows.
+        // The size of this struct and of the message around the rows.
         const FIXED_BYTES: usize = 160;
         Self {
             bytes: FIXED_BYTES + change.memory_bytes(),
@@ -396,12 +402,12 @@ impl Routed {
         }
     }
 
-    /// Whether the same change would be sent to such a feed in the same bytes.
+    /// Returns whether a feed with these properties would send the change as the same bytes.
     pub(crate) fn fits(&self, shape: &Arc<Shape>, effect: Effect, more: bool) -> bool {
         Arc::ptr_eq(&self.shape, shape) && self.effect == effect && self.more == more
     }
 
-    /// Memory that it occupies while it waits, about.
+    /// Returns the approximate memory used while the change is queued.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -455,7 +461,7 @@ impl Routed {
             ) => (
                 ChangeType::Delete,
                 None,
-                // Its seq is that of the delete.
+                // The old row carries the seq of the delete.
                 Some(encoded(old, seq)),
                 Some(*old_seq),
                 reason,

@@ -1,6 +1,8 @@
-//! From a change to the feeds that it may concern: by table and scope, then by the value of a column that a feed's filter
-//! asks for, so that ten thousand subscriptions to `conversation_id = k` cost a change as much as one. Where policies name a user's
-//! rooms, those do the same for a feed without such a filter.
+//! Finds the feeds that a row change may affect.
+//!
+//! Feeds are indexed by table and scope, and then by the constant in an equality filter. Ten thousand subscriptions to
+//! `conversation_id = k` with different `k` therefore cost a change as much as one. A feed without such a filter is
+//! indexed by the values that its policy filter allows, such as the user's chat rooms.
 
 mod by_membership;
 
@@ -20,20 +22,20 @@ use crate::apply::membership_changes::MemberChange;
 use crate::catalog::Table;
 use by_membership::{Audiences, Room, take_from};
 
-/// All feeds of a node.
+/// The index of all feeds of a node.
 #[derive(Default)]
 pub(crate) struct Index {
     slices: HashMap<Arc<Slice>, Routes>,
     shapes: HashMap<(TableNumber, u32), Vec<Weak<Shape>>>,
-    /// The feeds that have a viewer.
+    /// The feeds that policies restrict, by user.
     by_user: HashMap<UserId, Vec<Arc<Feed>>>,
     hasher: ValueHasher,
 }
 
-/// How a feed is found among those of its slice.
+/// The way in which a feed is indexed within its slice.
 enum Place<'a> {
     Equal(EqualColumn, ValueHash),
-    /// By the rooms that each rule of its permit lists.
+    /// By the values that each rule of its policy filter allows.
     Rooms(&'a Arc<Permit>),
     Rest,
 }
@@ -42,14 +44,14 @@ enum Place<'a> {
 #[derive(Default)]
 struct Routes {
     feeds: HashSet<ByKey>,
-    /// Feeds whose filter has `column = constant`.
+    /// The feeds whose filter contains `column = constant`.
     equal: Vec<(EqualColumn, FeedsByValue)>,
     audiences: Option<Box<Audiences>>,
-    /// The others.
+    /// The remaining feeds, which are candidates for every change.
     rest: Vec<Arc<Feed>>,
 }
 
-/// A feed that is found by its key.
+/// A wrapper that hashes and compares a feed by its key.
 struct ByKey(Arc<Feed>);
 
 impl Borrow<FeedKey> for ByKey {
@@ -79,19 +81,19 @@ struct EqualColumn {
     index: usize,
 }
 
-/// The hash of a value. Who is found by that of another value judges a row in vain, and no more.
+/// The hash of a value. A collision only makes a feed evaluate a row unnecessarily.
 type ValueHash = u64;
 
 #[derive(Default)]
 struct ValueHasher(RandomState);
 
 impl ValueHasher {
-    /// `None` for NULL.
+    /// Hashes a value. Returns `None` for NULL.
     fn hash(&self, value: &Value) -> Option<ValueHash> {
         Some(self.0.hash_one(key::encode_key(&[value])?))
     }
 
-    /// Each row that the permit admits is in one of them.
+    /// Returns the column values that the policy filter lists. Every row that it allows has one of them.
     fn rooms(&self, schema_version: u32, permit: &Permit) -> Vec<Room> {
         let mut rooms = Vec::new();
         for (index, set) in permit.rules().filter_map(|rule| rule.lists.first()) {
@@ -108,10 +110,10 @@ impl ValueHasher {
     }
 }
 
-/// Feeds that a row with some value may concern.
+/// The feeds that a row may affect, by the row's value in one column.
 #[derive(Default)]
 struct FeedsByValue {
-    /// One for each value: usually there is no other.
+    /// The first feed for each value, which is usually the only one.
     first: HashMap<ValueHash, Arc<Feed>>,
     more: HashMap<ValueHash, Vec<Arc<Feed>>>,
 }
@@ -214,7 +216,7 @@ impl Index {
         }
     }
 
-    /// Takes out the feeds to which these changes may give other rows.
+    /// Removes and returns the feeds whose visible rows these membership changes may affect.
     pub(crate) fn take_outdated(&mut self, changes: &[MemberChange]) -> Vec<Arc<Feed>> {
         let mut outdated = Vec::new();
         for change in changes {
@@ -257,13 +259,13 @@ impl Index {
         place.unwrap_or(Place::Rest)
     }
 
-    /// The one slice that is equal.
+    /// Returns the shared instance of an equal slice, if the index has one.
     pub(crate) fn slice(&self, slice: &Arc<Slice>) -> Arc<Slice> {
         let known = self.slices.get_key_value(slice);
         Arc::clone(known.map_or(slice, |(known, _)| known))
     }
 
-    /// The one shape of such queries.
+    /// Returns the shared shape for a query, and creates it if needed.
     pub(crate) fn shape(&mut self, table: &Arc<Table>, query: &LiveQuery) -> Arc<Shape> {
         let version = (table.def.number, table.def.schema_version);
         let known = self.shapes.entry(version).or_default();
@@ -280,7 +282,7 @@ impl Index {
         shape
     }
 
-    /// Forgets the shapes that nobody uses.
+    /// Removes the shapes that no feed uses.
     pub(crate) fn forget_shapes(&mut self) {
         self.shapes.retain(|_, shapes| {
             shapes.retain(|shape| shape.strong_count() > 0);
@@ -293,7 +295,7 @@ impl Index {
         feeds.map(|found| &found.0)
     }
 
-    /// Calls `visit` with each feed that the change may concern, once.
+    /// Calls `visit` once for each feed that the change may affect.
     pub(crate) fn candidates(&self, change: &Change, mut visit: impl FnMut(&Arc<Feed>)) {
         let slice = Slice::new(change.table.number, &change.scope);
         let Some(routes) = self.slices.get(&slice) else {
@@ -313,7 +315,7 @@ impl Index {
             }
         }
         if let Some(audiences) = &routes.audiences {
-            // Rooms are columns of the key, which no update changes.
+            // The indexed columns belong to the primary key, which an update never changes.
             let value_in = |column: EqualColumn| {
                 let is_current = column.schema_version == version;
                 is_current.then(|| self.values_of(change, column.index).next())?
@@ -322,7 +324,7 @@ impl Index {
         }
     }
 
-    /// What the column holds before and after the change, each value once. NULL equals nothing.
+    /// Returns the column's distinct values before and after the change. NULL is omitted, because it equals nothing.
     fn values_of(&self, change: &Change, column: usize) -> impl Iterator<Item = ValueHash> {
         let value_in = |row: &Row| row.0.get(column).and_then(|value| self.hasher.hash(value));
         let (first, second) = match &change.kind {

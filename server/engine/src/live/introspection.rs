@@ -1,33 +1,33 @@
-//! Subscriptions and connections as the system tables show them.
+//! The rows that describe subscriptions and connections in the system tables.
 
 use kalam_link_core::{SeqId, UserId};
 
 /// A row of `system.live`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiveInfo {
-    /// What KILL LIVE QUERY takes.
+    /// The id that KILL LIVE QUERY takes.
     pub live_id: String,
     pub connection_id: String,
-    /// Chosen by the client.
+    /// The id that the client chose.
     pub subscription_id: String,
     pub namespace_id: String,
     pub table_name: String,
     pub user_id: UserId,
-    /// The SQL as it was sent; parameters are not shown.
+    /// The SQL as it was sent. Parameters are not shown.
     pub query: String,
-    /// As JSON.
+    /// The subscription options, as JSON.
     pub options: String,
     /// `loading`, `live` or `catching_up`.
     pub status: &'static str,
-    /// Milliseconds since 1970, like all times here.
+    /// The creation time. All times here are in Unix milliseconds.
     pub created_at_ms: u64,
     pub last_update_ms: Option<u64>,
-    /// Changes that were sent.
+    /// The number of changes sent.
     pub changes: u64,
     pub last_ping_at_ms: Option<u64>,
-    /// Events that wait for the connection.
+    /// The number of events queued for the connection.
     pub queue_depth: u64,
-    /// Everything up to here was sent.
+    /// The seq up to which everything has been sent.
     pub last_seq: SeqId,
 }
 
@@ -35,7 +35,7 @@ pub struct LiveInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionInfo {
     pub session_id: String,
-    /// None before authentication.
+    /// The user, or `None` before authentication.
     pub user_id: Option<UserId>,
     /// `authenticating` or `active`.
     pub state: &'static str,

@@ -1,7 +1,7 @@
-//! The first rows of an ordered result, kept up to date: what a subscription with LIMIT shows.
+//! Maintains the result of a subscription with LIMIT, which is a window on the first rows of an ordered result.
 //!
-//! More rows are kept than are shown, so that one that leaves is usually replaced from memory; when too few are left, the
-//! window is read from storage again and the difference is sent.
+//! The window keeps more rows than are visible, so a row that leaves can usually be replaced from memory. When too few
+//! remain, the window is read from storage again and the difference is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +12,13 @@ use kalam_sql::LiveQuery;
 use super::feed::{Effect, Feed, Routed};
 use super::row_loader::{Load, LoadError, ORDERED_BYTES_MAX, Pace};
 
-/// Rows of the largest window.
+/// The largest LIMIT that a subscription may have.
 const WINDOW_ROWS_MAX: u16 = 10_000;
 
-/// Rows that are kept beyond those that are shown, at least.
+/// The minimum number of spare rows that are kept beyond the visible ones.
 const SPARE_ROWS_MIN: usize = 32;
 
-/// The rows of the window. Refuses a query whose window is larger than those that are kept.
+/// Returns the query's LIMIT. Fails if it exceeds the maximum window size.
 pub fn check_limit(query: &LiveQuery) -> Result<Option<u16>, kalam_sql::Error> {
     let Some(limit) = query.limit else {
         return Ok(None);
@@ -32,22 +32,22 @@ pub fn check_limit(query: &LiveQuery) -> Result<Option<u16>, kalam_sql::Error> {
     }
 }
 
-/// A row and its position.
+/// A row with its seq.
 pub(crate) type Placed = (SeqId, Row);
 
 /// The window of one subscription.
 #[derive(Debug)]
 pub(crate) struct Window {
     limit: usize,
-    /// The first rows in the order of the query, without gaps.
+    /// The first rows in query order, without gaps.
     kept: Vec<Placed>,
-    /// Memory of those rows.
+    /// The memory used by those rows.
     bytes: usize,
-    /// Whether those are all rows that there are.
+    /// Whether those rows are the entire result.
     complete: bool,
 }
 
-/// What the receiver is told, in this order.
+/// A change to the visible rows, as it is sent to the client.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Shift {
     Delete {
@@ -74,7 +74,7 @@ impl Window {
             complete: true,
         };
         let mut window = empty();
-        // One row more than is kept says that the window is not complete.
+        // Reading one row more than the capacity shows whether the window is complete.
         if !load.visit_first(feed, capacity(limit) + 1, pace, |seq, row| {
             window.gather(feed, (seq, row))
         })? {
@@ -85,7 +85,7 @@ impl Window {
         Ok(window)
     }
 
-    /// Up to twice what is kept, so that the rows are not sorted again for each that comes.
+    /// Adds a row during loading. Up to twice the capacity is collected, so that the rows are not sorted for each one.
     fn gather(&mut self, feed: &Feed, row: Placed) -> Result<(), LoadError> {
         self.bytes += row.1.memory_bytes();
         self.kept.push(row);
@@ -95,7 +95,7 @@ impl Window {
         Ok(())
     }
 
-    /// Puts the rows in order and keeps the first of them.
+    /// Sorts the rows and keeps the first ones.
     fn sort(&mut self, feed: &Feed) -> Result<(), LoadError> {
         self.kept.sort_by(|(a_seq, a), (b_seq, b)| {
             feed.shape.query.compare((&a.0, *a_seq), (&b.0, *b_seq))
@@ -107,7 +107,7 @@ impl Window {
         Ok(())
     }
 
-    /// Gives up rows that are not shown, if there are too many or they are too large.
+    /// Drops spare rows if there are too many or they use too much memory.
     fn trim(&mut self) {
         let capacity = capacity(self.limit);
         while (self.kept.len() > capacity || (self.is_too_large() && self.kept.len() > self.limit))
@@ -122,26 +122,27 @@ impl Window {
         self.bytes > ORDERED_BYTES_MAX
     }
 
-    /// The rows that the receiver has.
+    /// Returns the rows that the client has.
     pub(crate) fn visible(&self) -> &[Placed] {
         &self.kept[..self.kept.len().min(self.limit)]
     }
 
-    /// Whether rows are missing that storage has. A window that has grown too large is read again too, which fails.
+    /// Returns whether the window lacks rows that are in storage. A window that has grown too large is also read again,
+    /// which then fails.
     pub(crate) fn needs_refill(&self) -> bool {
         self.is_too_large() || (!self.complete && self.kept.len() < self.limit)
     }
 
-    /// When the first row of a STREAM table expires: [`expire`](Self::expire) it then.
+    /// Returns when the oldest row of a STREAM table expires. Call [`expire`](Self::expire) at that time.
     pub(crate) fn expires_ms(&self, feed: &Feed) -> Option<u64> {
         let ttl_ms = u64::from(feed.ttl_seconds()?) * 1_000;
         let oldest = self.kept.iter().map(|(seq, _)| *seq).min()?;
-        // It is visible in the last millisecond of its time.
+        // A row is still visible in the last millisecond of its TTL.
         Some(oldest.unix_ms() + ttl_ms + 1)
     }
 
-    /// Takes out the rows of a STREAM table that have expired, and says what the receiver learns of it. What is left has
-    /// no gaps either: the rows behind expire by the same rule.
+    /// Removes the expired rows of a STREAM table, and returns the changes for the client. The remaining rows have no
+    /// gaps, because the rows beyond the window expire by the same rule.
     pub(crate) fn expire(&mut self, feed: &Feed, now: Timestamp) -> Vec<Shift> {
         let Some(floor) = feed.expired_below(now) else {
             return Vec::new();
@@ -161,7 +162,7 @@ impl Window {
                 });
             }
         }
-        // What was shown and is left comes before everything else.
+        // The visible rows that remain come before all others.
         let came = &self.visible()[shown - shifts.len()..];
         shifts.extend(came.iter().map(|row| Shift::Insert {
             row: row.clone(),
@@ -170,7 +171,7 @@ impl Window {
         shifts
     }
 
-    /// Takes a change in and says what the receiver learns of it.
+    /// Applies a row change, and returns the changes for the client.
     pub(crate) fn apply(&mut self, feed: &Feed, routed: &Routed) -> Vec<Shift> {
         let before: BTreeSet<SeqId> = self.visible().iter().map(|(seq, _)| *seq).collect();
         let (old_seq, new) = match &routed.change.kind {
@@ -202,7 +203,8 @@ impl Window {
         shifts
     }
 
-    /// A row behind the last one that is kept may not follow it directly, and is left to storage.
+    /// Inserts a row in query order. A row after the last kept row is omitted from an incomplete window, because
+    /// storage may have other rows in between.
     fn place(&mut self, feed: &Feed, row: Placed) {
         let at = self.kept.partition_point(|(seq, kept)| {
             feed.shape
@@ -230,7 +232,7 @@ impl Window {
             .iter()
             .filter(|(seq, _)| !before.contains(seq))
             .collect();
-        // Pushed out by the row that came.
+        // The rows that the new row pushed out.
         let pushed = self.kept.iter().skip(self.limit);
         for row in pushed.filter(|(seq, _)| before.contains(seq)) {
             shifts.push(Shift::Delete {
@@ -263,7 +265,7 @@ impl Window {
         shifts
     }
 
-    /// From what the receiver has to what it should have.
+    /// Returns the changes that turn the client's rows `old` into `new`.
     pub(crate) fn difference(feed: &Feed, old: &[Placed], new: &[Placed]) -> Vec<Shift> {
         let identity = |(seq, row): &Placed| -> (RowKey, SeqId) {
             match feed.table().layouts.key_of(row) {
@@ -294,7 +296,7 @@ impl Window {
     }
 }
 
-/// Rows that are kept for a window.
+/// Returns the number of rows that a window keeps, including spare rows.
 fn capacity(limit: usize) -> usize {
     limit + limit.max(SPARE_ROWS_MIN)
 }

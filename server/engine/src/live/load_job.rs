@@ -1,5 +1,5 @@
-//! What a connection has read from storage: the beginning of a subscription, the next rows of a load, and what a
-//! subscription missed. A job blocks; it runs beside the connection and makes the frames that the connection sends.
+//! The blocking jobs that read a subscription's rows from storage: its initial snapshot in batches, and the changes
+//! that it missed. A job runs outside the connection's task, and returns the encoded frames for the connection to send.
 
 mod batches;
 mod frames;
@@ -24,19 +24,19 @@ use super::system_tables::is_served;
 use crate::error::Error;
 use crate::policies::Rights;
 
-/// What a job knows of its connection.
+/// The properties of the connection that a job needs.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) queue: Arc<ConnQueue>,
     pub(crate) protocol: Protocol,
     pub(crate) bytes: BytesEncoding,
-    /// Whether the client asked for a protocol at all.
+    /// Whether the client requested a protocol explicitly.
     pub(crate) negotiated: bool,
     pub(crate) caller: Caller,
     pub(crate) batch_rows: u32,
 }
 
-/// The subscription as the client asked for it.
+/// A subscription as the client requested it.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) id: SubscriptionId,
@@ -45,40 +45,41 @@ pub(crate) struct Request {
     pub(crate) options: Option<SubscribeOptions>,
 }
 
-/// A subscription that begins anew, with a client that had rows of it.
+/// The restart of a subscription whose client already has rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resync {
     pub(crate) reason: ResyncReason,
-    /// Everything up to here was sent.
+    /// The seq up to which everything had been sent.
     pub(crate) sent: SeqId,
 }
 
+/// The work of a load job.
 pub(crate) enum Work {
     Begin {
         request: Box<Request>,
         resync: Option<Resync>,
     },
-    /// The next batch that the client asked for.
+    /// Reads the next batch that the client requested.
     Batch {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
         load: Box<Load>,
         batch_num: u32,
     },
-    /// A batch after the snapshot was given back.
+    /// Reads the next batch after the database snapshot was released.
     Resume {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
         rest: Box<Rest>,
         batch_num: u32,
     },
-    /// What was left out after a seq, sent as changes.
+    /// Reads the missed changes after a seq.
     CatchUp {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
         after: SeqId,
     },
-    /// The window, read again.
+    /// Reads the window again.
     Refresh {
         subscriber: Arc<Subscriber>,
         feed: Arc<Feed>,
@@ -86,23 +87,25 @@ pub(crate) enum Work {
     },
 }
 
-/// Reads from storage. [`run`](Self::run) it on a thread that may block and give the result to its connection.
+/// A read from storage for one subscription. Call [`run`](Self::run) on a thread that may block, and pass the result to
+/// the connection.
 pub struct LoadJob {
     pub(crate) live: Arc<Live>,
     pub(crate) client: Client,
     pub(crate) slot: Slot,
-    /// Ends with the subscription.
+    /// A cancellation token, which is dropped with the subscription.
     pub(crate) wanted: Weak<()>,
     pub(crate) work: Work,
     pub(crate) now: Timestamp,
 }
 
-/// What a job found.
+/// The result of a load job.
 pub struct Loaded {
     pub(crate) slot: Slot,
     pub(crate) outcome: Outcome,
 }
 
+/// The ways in which a load job can finish.
 pub(crate) enum Outcome {
     Refused {
         code: LiveErrorCode,
@@ -119,21 +122,21 @@ pub(crate) enum Outcome {
     },
 }
 
-/// How the subscription goes on.
+/// The subscription's next step after a load job.
 pub(crate) enum Next {
-    /// The client asks for the next batch.
+    /// Wait for the client to request the next batch.
     Wait { load: Box<Load>, batch_num: u32 },
-    /// There is more to catch up after this.
+    /// Continue catching up after this seq.
     Again(SeqId),
-    /// What was missed cannot be told any more.
+    /// Resync, because the missed changes can no longer be determined.
     Anew(ResyncReason),
-    /// Changes after this.
+    /// Send the changes after this seq.
     Live(SeqId),
-    /// Changes after this, through a window.
+    /// Send the changes after this seq through a window.
     Window(Box<Window>, SeqId),
 }
 
-/// Why a subscription does not begin.
+/// The error that is sent to the client when a load job fails.
 struct Refusal {
     code: LiveErrorCode,
     message: String,
@@ -180,21 +183,21 @@ impl From<kalam_sql::Error> for Refusal {
 }
 
 impl LoadJob {
-    /// Whether the subscription is still there. Else the job need not be run.
+    /// Returns whether the subscription still exists. If not, the job does not need to run.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.wanted.strong_count() > 0
     }
 
-    /// Blocks.
+    /// Runs the job. Blocks.
     #[must_use]
     pub fn run(self) -> Loaded {
         let now = self.now;
         self.run_with(&|meanwhile| meanwhile(), &|| now)
     }
 
-    /// Blocks. Calls `pause` after every few thousand rows and to wait for a bucket, and asks `clock` for the time that a
-    /// client is told.
+    /// Runs the job. Blocks. Calls `pause` every few thousand rows and while waiting for a bucket. `clock` provides the
+    /// server time that is sent to the client.
     #[must_use]
     pub fn run_with(self, pause: &Pause<'_>, clock: &dyn Fn() -> Timestamp) -> Loaded {
         let slot = self.slot;
@@ -227,7 +230,7 @@ impl LoadJob {
             },
             clock,
         };
-        // It may have waited for others.
+        // The subscription may have been removed while the job was queued.
         context.pace.check_wanted()?;
         let (frames, next) = match work {
             Work::Begin { request, resync } => return context.begin(slot, *request, resync),
@@ -258,6 +261,7 @@ impl LoadJob {
     }
 }
 
+/// The state that all steps of a running job share.
 struct Context<'a> {
     live: &'a Arc<Live>,
     client: &'a Client,
@@ -265,6 +269,7 @@ struct Context<'a> {
     clock: &'a dyn Fn() -> Timestamp,
 }
 
+/// The frames to send, and the subscription's next step.
 type Progress = (Vec<Frame>, Next);
 
 impl Context<'_> {
@@ -281,7 +286,7 @@ impl Context<'_> {
         })?)
     }
 
-    /// The caller's permit to read, with the newest change of memberships that it has.
+    /// Returns the caller's policy filter for reads, with the seq of the last membership change that it reflects.
     fn permit(
         &self,
         table: &TableDef,
@@ -293,7 +298,8 @@ impl Context<'_> {
         })
     }
 
-    /// Whether the feed's permit holds for the rows of the view. The router may not have come to a change of memberships yet.
+    /// Returns whether the feed's policy filter is still valid for this snapshot. The router may not have processed a
+    /// membership change yet.
     fn has_rights(&self, feed: &Feed, view: &View) -> Result<bool, LoadError> {
         let (Some(viewer), View::Stored(snapshot)) = (&feed.viewer, view) else {
             return Ok(true);
@@ -302,7 +308,7 @@ impl Context<'_> {
         Ok(permit.is_some_and(|(permit, _)| viewer.agrees_with(permit)))
     }
 
-    /// The rows of the feed's table as they are now.
+    /// Returns a current snapshot of the feed's table.
     fn view(&self, feed: &Feed) -> Result<View, Refusal> {
         let table = feed.table();
         match self.live.served.get() {

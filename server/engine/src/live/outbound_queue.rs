@@ -1,4 +1,5 @@
-//! What waits to be sent to one connection. Bounded: what does not fit turns its subscription back into a resume (I7).
+//! The bounded queue of events for one connection. When a change does not fit, its subscription catches up from storage
+//! instead (I7).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::feed::Routed;
 
-/// What may wait for one receiver.
+/// The limits on the changes that are queued for one receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     pub changes: usize,
@@ -26,20 +27,20 @@ impl Default for Bounds {
     }
 }
 
-/// Capacity that an emptied queue keeps.
+/// The capacity that an empty queue retains.
 const KEPT_CAPACITY: usize = 16;
 
-/// Number of a subscription on its connection; never used twice.
+/// The number of a subscription within its connection. It is never reused.
 pub(crate) type Slot = u32;
 
-/// What a connection is told.
+/// A notification for a connection.
 #[derive(Debug)]
 pub(crate) enum Event {
     Change {
         slot: Slot,
         change: Arc<Routed>,
     },
-    /// Changes were left out: read them from storage.
+    /// Changes were dropped and must be read from storage.
     Overflow {
         slot: Slot,
     },
@@ -59,23 +60,24 @@ pub(crate) enum Event {
     UserChanged,
 }
 
+/// The contents of a connection's queue.
 #[derive(Default)]
 struct Waiting {
     events: VecDeque<Event>,
     bytes: usize,
-    /// Subscriptions whose changes are left out until they were told.
+    /// The subscriptions whose changes are dropped until the connection takes their overflow event.
     overflowed: BTreeSet<Slot>,
 }
 
-/// The queue of one connection, between the router and its task.
+/// The queue from the router to one connection's task.
 pub struct ConnQueue {
     connection: u64,
     bounds: Bounds,
     waiting: Mutex<Waiting>,
     notify: Notify,
-    /// When the peer was last heard, milliseconds since 1970.
+    /// The time of the last frame from the client, in Unix milliseconds.
     heard_ms: AtomicU64,
-    /// Whether an [`Event::UserChanged`] has come since somebody asked.
+    /// Whether an [`Event::UserChanged`] has arrived since the flag was last taken.
     has_user_changed: AtomicBool,
 }
 
@@ -91,7 +93,7 @@ impl ConnQueue {
         }
     }
 
-    /// Number of the connection.
+    /// Returns the number of the connection.
     pub(crate) fn connection(&self) -> u64 {
         self.connection
     }
@@ -104,17 +106,17 @@ impl ConnQueue {
         self.heard_ms.load(Ordering::Relaxed)
     }
 
-    /// Returns when something may have been put in. Cancel-safe.
+    /// Waits until an event may have been queued. Cancel-safe.
     pub async fn notified(&self) {
         self.notify.notified().await;
     }
 
-    /// Events that wait.
+    /// Returns the number of queued events.
     pub(crate) fn len(&self) -> usize {
         self.waiting.lock().events.len()
     }
 
-    /// Never blocks on the receiver (I7).
+    /// Queues a change, or records an overflow. It never waits for the receiver (I7).
     pub(crate) fn push_change(&self, slot: Slot, change: &Arc<Routed>) {
         let mut waiting = self.waiting.lock();
         if waiting.overflowed.contains(&slot) {
@@ -134,13 +136,13 @@ impl ConnQueue {
         self.notify.notify_one();
     }
 
-    /// Leaves out the changes of a subscription until it has been told.
+    /// Drops a subscription's changes until the connection takes its overflow event.
     pub(crate) fn overflow(&self, slot: Slot) {
         self.waiting.lock().overflow(slot);
         self.notify.notify_one();
     }
 
-    /// Something rare that must not be lost.
+    /// Queues a rare event that must not be lost, regardless of the limits.
     pub(crate) fn push(&self, event: Event) {
         self.waiting.lock().events.push_back(event);
         self.notify.notify_one();
@@ -151,12 +153,12 @@ impl ConnQueue {
         self.push(Event::UserChanged);
     }
 
-    /// Whether that has come since the last call, without taking any event.
+    /// Returns whether an [`Event::UserChanged`] has arrived since the last call, without taking any event.
     pub(crate) fn take_user_changed(&self) -> bool {
         self.has_user_changed.swap(false, Ordering::AcqRel)
     }
 
-    /// Everything that waits, in order. Whoever finds [`Event::Overflow`] gets changes again from here on.
+    /// Takes all queued events, in order. Subscriptions that had overflowed receive changes again from now on.
     pub(crate) fn take(&self) -> VecDeque<Event> {
         let mut waiting = self.waiting.lock();
         waiting.bytes = 0;
@@ -189,21 +191,21 @@ impl Waiting {
     }
 }
 
-/// A connection as the hub knows it.
+/// The registry's record of a connection.
 pub(crate) struct Connected {
     pub(crate) queue: Arc<ConnQueue>,
-    /// None before authentication.
+    /// The user, or `None` before authentication.
     pub(crate) user: Option<UserId>,
-    /// The account with which its access ends too.
+    /// Another account that the connection's credentials depend on.
     pub(crate) sponsor: Option<UserId>,
     pub(crate) peer: Peer,
     pub(crate) opened_at: Timestamp,
 }
 
-/// The other end of a connection.
+/// The client side of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     pub client_addr: Option<Box<str>>,
-    /// What carries the connection: `websocket`.
+    /// The transport of the connection: `websocket`.
     pub transport: &'static str,
 }

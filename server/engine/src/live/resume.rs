@@ -1,4 +1,4 @@
-//! Whether a subscription can go on from a seq, or has to begin anew (I6).
+//! Decides whether a subscription can resume from a sequence number or needs a resync (I6).
 
 use kalam_link_core::message::ResyncReason;
 use kalam_model::{GroupId, Purpose, SeqId, TableDef};
@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::policies::Rights;
 use crate::recovery::seq_gaps;
 
-/// Why nobody can say what has changed since `from`, if so (I6).
+/// Returns the reason why the changes since `from` cannot be determined, if there is one (I6).
 pub(crate) fn cannot_resume(
     feed: &Feed,
     view: &View,
@@ -41,7 +41,8 @@ pub(crate) fn cannot_resume(
     )
 }
 
-/// Whether a client that comes back may have had other rights at `from`: by its memberships, or by its role (I16).
+/// Returns whether a resuming client may have had different permissions at `from`, because its memberships or its role
+/// changed (I16).
 pub(crate) fn had_other_rights(
     rights: Rights<'_>,
     table: &TableDef,
@@ -62,7 +63,7 @@ pub(crate) fn had_other_rights(
         || (rights.caller.needs_permit(table) && rights.changed_at(table, Purpose::Read)? > from))
 }
 
-/// What a client that does not know `resync` is told.
+/// Returns the error message for a client without the `resync` feature.
 pub(crate) const fn resync_message(reason: ResyncReason) -> &'static str {
     match reason {
         ResyncReason::SchemaChanged => "the table was altered: subscribe again",

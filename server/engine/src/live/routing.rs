@@ -1,5 +1,7 @@
-//! Who subscribes to what, and the way of each committed change to them. Publishing never waits for a subscriber (I7):
-//! the writer hands a commit to the router's thread, and what the router cannot take becomes a resume.
+//! Tracks connections and subscriptions, and routes each committed change to its subscribers.
+//!
+//! Publishing never waits for a subscriber (I7). The writer thread hands each commit to the router thread. If the
+//! router's queue is full, the affected subscriptions catch up from storage.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,16 +24,17 @@ use crate::apply::membership_changes::MemberChange;
 use crate::error::Error;
 use crate::node_state::Published;
 
-/// Commits that may wait for the router.
+/// The maximum number of commits in the router's queue.
 const COMMITS_MAX: usize = 4_096;
 
-/// Bytes of rows that may wait for the router.
+/// The maximum size of the rows in the router's queue.
 const WAITING_BYTES_MAX: usize = 32 << 20;
 
-/// Forms of one change that are kept for further feeds. Each is compared with every feed that gets the change.
+/// The number of encodings of one change that are kept for reuse by other feeds. Each is compared with every feed that
+/// receives the change.
 const SHARED_FORMS_MAX: usize = 8;
 
-/// Membership of a subscription in its feed; ends when it is dropped.
+/// The registration of a subscription with its feed. Dropping it leaves the feed.
 pub(crate) struct Membership {
     hub: Arc<Hub>,
     pub(crate) feed: Arc<Feed>,
@@ -39,8 +42,8 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Joins the feed of that key, which is made if there is none. Every change that is committed from here on reaches
-    /// the subscriber. May wait for the commit under way.
+    /// Joins the feed with this key, and creates the feed if needed. Every change that is committed afterwards reaches
+    /// the subscriber. This may wait for the commit in progress.
     pub(crate) fn join(
         hub: &Arc<Hub>,
         key: &FeedKey,
@@ -61,13 +64,13 @@ impl Drop for Membership {
     }
 }
 
-/// What subscribers learn of one commit.
+/// The part of a commit's effects that concerns subscribers.
 #[derive(Debug, Default)]
 pub(crate) struct Committed {
     changes: Vec<Change>,
-    /// Slices with changes that are not among those.
+    /// The slices whose changes are missing from `changes`.
     untold: BTreeSet<Slice>,
-    /// Changes of the rows that policies read.
+    /// Changes to the membership rows that policies read.
     members: Vec<MemberChange>,
     /// Whether tables were altered or dropped.
     altered: bool,
@@ -75,7 +78,7 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// Takes what concerns subscribers out of the effects; `None` if nothing does.
+    /// Takes the part that concerns subscribers out of `effects`. Returns `None` if there is none.
     pub(crate) fn take(effects: &mut Effects) -> Option<Self> {
         let member_bytes = effects.members.iter().map(MemberChange::memory_bytes);
         let committed = Self {
@@ -99,32 +102,32 @@ fn tables_of(changes: &[Change]) -> BTreeSet<TableNumber> {
     changes.iter().map(|change| change.table.number).collect()
 }
 
-/// Subscriptions and connections of a node.
+/// The subscriptions and connections of a node.
 pub(crate) struct Hub {
-    /// Tables whose changes the writer collects. The writer holds it from the first command of a commit until the commit
-    /// is handed over: whoever adds a table therefore knows that each commit after that collects its changes.
+    /// The tables whose changes the writer thread collects. The writer holds the read lock from the first command of a
+    /// commit until it hands the commit over. Once a table is added, every later commit therefore collects its changes.
     watched: RwLock<Arc<BTreeSet<TableNumber>>>,
-    /// Feeds a table has. Locked before `watched`, and never while somebody waits for the writer.
+    /// The number of feeds per table. Lock it before `watched`, and never hold it while waiting for the writer thread.
     feeds_of: Mutex<BTreeMap<TableNumber, usize>>,
-    /// Locked before the subscribers of a feed. Tasks of sockets take it: no filter is evaluated and no change handed
-    /// over while it is held.
+    /// The feed index. Lock it before a feed's subscribers. Connection tasks take this lock, so no filter is evaluated
+    /// and no change is delivered while it is held.
     index: Mutex<Index>,
     subscriptions: AtomicUsize,
     connections: Mutex<BTreeMap<u64, Connected>>,
     next_connection: AtomicU64,
-    /// Bytes that wait for the router.
+    /// The size of the rows in the router's queue.
     waiting_bytes: AtomicUsize,
-    /// What the router could not take as it came.
+    /// The commits that did not fit into the router's queue.
     lost: Mutex<Lost>,
     published: Arc<Published>,
 }
 
-/// What is left of commits that did not fit: enough to make resumes of them.
+/// A summary of dropped commits, which is enough to make their subscribers catch up from storage.
 #[derive(Default)]
 struct Lost {
-    /// Tables with changes that were left out.
+    /// The tables whose changes were dropped.
     tables: BTreeSet<TableNumber>,
-    /// Those of them in which memberships changed.
+    /// Those of the tables in which memberships changed.
     member_tables: BTreeSet<TableNumber>,
     altered: bool,
 }
@@ -144,12 +147,12 @@ impl Hub {
         }
     }
 
-    /// Tables to collect changes of. To be held until the commit is handed over.
+    /// Returns the tables whose changes must be collected. Hold the guard until the commit is handed over.
     pub(crate) fn begin_commit(&self) -> RwLockReadGuard<'_, Arc<BTreeSet<TableNumber>>> {
         self.watched.read()
     }
 
-    /// Number of a connection to come; never used twice.
+    /// Returns the number for a new connection. Numbers are never reused.
     pub(crate) fn next_connection(&self) -> u64 {
         self.next_connection.fetch_add(1, Ordering::Relaxed)
     }
@@ -193,7 +196,7 @@ impl Hub {
         }
     }
 
-    /// Shows every connection.
+    /// Calls `visit` for every connection.
     pub(crate) fn visit_connections(&self, mut visit: impl FnMut(u64, &Connected)) {
         for (number, connected) in &*self.connections.lock() {
             visit(*number, connected);
@@ -222,7 +225,7 @@ impl Hub {
                 return Arc::clone(feed);
             }
         }
-        // The table first: a feed in the index promises its changes.
+        // Watch the table first, because a feed in the index must receive all changes.
         self.watch(key.slice.table());
         let mut index = self.index.lock();
         if let Some(feed) = index.get(key).map(Arc::clone) {
@@ -237,14 +240,14 @@ impl Hub {
         feed
     }
 
-    /// Takes a subscriber out of its feed, which ends with its last one.
+    /// Removes a subscriber from its feed, and removes the feed with its last subscriber.
     fn leave(&self, feed: &Arc<Feed>, subscriber: &Arc<Subscriber>) {
         self.subscriptions.fetch_sub(1, Ordering::Relaxed);
         if !feed.subscribers.lock().remove(subscriber) {
             return;
         }
         let mut index = self.index.lock();
-        // Somebody may have joined meanwhile; and a feed of an altered table has left the index already.
+        // Another subscriber may have joined meanwhile, and the feed of an altered table has already been removed.
         let is_over = feed.subscribers.lock().is_empty()
             && index
                 .get(&feed.key)
@@ -256,17 +259,18 @@ impl Hub {
         }
     }
 
-    /// Returns when every later commit collects the table's changes: may wait for the commit under way.
+    /// Returns once every later commit collects the table's changes. This may wait for the commit in progress.
     fn watch(&self, table: TableNumber) {
         *self.feeds_of.lock().entry(table).or_default() += 1;
-        // Whoever counts, looks: the one who counted first may still wait.
+        // Every caller checks, because the first one may still be waiting for the lock.
         let is_watched = self.watched.read().contains(&table);
         if !is_watched {
             Arc::make_mut(&mut self.watched.write()).insert(table);
         }
     }
 
-    /// Does not wait for the writer: a table that stays watched costs the reading of old rows, until its next feed ends.
+    /// Stops collecting a table's changes after its last feed, without waiting for the writer thread. If the lock is
+    /// busy, the table stays watched until its next feed closes, which only costs reads of old rows.
     fn unwatch(&self, table: TableNumber) {
         let mut feeds_of = self.feeds_of.lock();
         let Some(feeds) = feeds_of.get_mut(&table) else {
@@ -281,14 +285,15 @@ impl Hub {
         }
     }
 
-    /// What one commit means to each subscriber, in commit order.
+    /// Routes one commit to its subscribers. Call it in commit order.
     pub(crate) fn route(&self, mut committed: Committed) {
         let lost = std::mem::take(&mut *self.lost.lock());
         let of_anybody = |table: &TableNumber| MemberChange::of_anybody(*table, SeqId(u64::MAX));
         committed
             .members
             .extend(lost.member_tables.iter().map(of_anybody));
-        // Before any change: who has left a room gets nothing that was written there afterwards (I16).
+        // Membership changes come first, so that a user who left a chat room receives nothing that was written there
+        // afterwards (I16).
         if !committed.members.is_empty() {
             let outdated = self.index.lock().take_outdated(&committed.members);
             self.end_feeds(&outdated, |slot| Event::RightsChanged { slot });
@@ -308,7 +313,8 @@ impl Hub {
         }
     }
 
-    /// A panic while changes of these tables are routed costs their subscribers a resume, not everybody what follows.
+    /// Runs `route` and catches a panic. The subscribers of `tables` then catch up from storage, and later commits are
+    /// still routed.
     fn guard(&self, tables: &BTreeSet<TableNumber>, route: impl FnOnce()) {
         if catch_unwind(AssertUnwindSafe(route)).is_err() {
             tracing::error!("routing a commit panicked: its subscribers read it from storage");
@@ -325,7 +331,8 @@ impl Hub {
                 .candidates(change, &mut feeds)
                 .for_each(|feed| deliver(&feed, change, change.seq, &mut forms));
         }
-        // From behind, for the last change that means something to each feed. The feed is kept so that no other gets its address.
+        // Scan backwards to find the last change that affects each feed. The map keeps the feed alive, so that its
+        // address is not reused.
         let mut lasts = BTreeMap::new();
         for change in changes.iter().rev() {
             for feed in self.candidates(change, &mut feeds) {
@@ -348,7 +355,8 @@ impl Hub {
         }
     }
 
-    /// The feeds that a change may concern, gathered in `room`. Whoever joins after this has the change in its snapshot (I6).
+    /// Returns the feeds that a change may affect, using `buffer` for storage. A subscription that joins later has the
+    /// change in its snapshot (I6).
     fn candidates<'a>(
         &self,
         change: &Change,
@@ -360,19 +368,19 @@ impl Hub {
         room.drain(..)
     }
 
-    /// Changes of tables that nobody writes to, found by reading them. Calls for one table follow each other.
+    /// Routes changes to system tables, which are found by polling. Calls for one table must not overlap.
     pub(crate) fn route_read(&self, changes: Vec<Change>) {
         let tables = tables_of(&changes);
         self.guard(&tables, || self.route_changes(changes));
     }
 
-    /// Whether somebody subscribes to the table.
+    /// Returns whether the table has any subscriber.
     pub(crate) fn has_feeds(&self, table: TableNumber) -> bool {
         self.feeds_of.lock().contains_key(&table)
     }
 
-    /// Has the connections of these users look at their account again. Goes ahead of all changes that wait for the
-    /// router: whoever has lost a right has lost it at once.
+    /// Makes the connections of these users check their account again. This bypasses the router's queue, so that a
+    /// revocation takes effect immediately.
     pub(crate) fn tell_users(&self, users: &BTreeSet<UserId>) {
         if users.is_empty() {
             return;
@@ -395,18 +403,18 @@ impl Hub {
         lost.altered |= committed.altered;
     }
 
-    /// Subscribers of these tables read what they missed from where it is.
+    /// Makes the subscribers of these tables read their missed changes from storage.
     pub(crate) fn overflow_tables(&self, tables: &BTreeSet<TableNumber>) {
         for feed in self.feeds(|feed| tables.contains(&feed.key.slice.table())) {
             feed.overflow();
         }
     }
 
-    /// Feeds of tables that are gone or have another schema: their subscribers begin anew.
+    /// Closes the feeds of dropped and altered tables, so that their subscribers resync.
     fn end_older_feeds(&self) {
         let older = {
             let mut index = self.index.lock();
-            // As it is by this time: no feed in the index is of a younger table.
+            // The catalog is read under the lock, so that no feed in the index is newer than it.
             let catalog = self.published.catalog();
             let older: Vec<Arc<Feed>> = index
                 .feeds()
@@ -416,14 +424,14 @@ impl Hub {
             for feed in &older {
                 index.remove(feed);
             }
-            // Those of `older` are still in use; they go the next time.
+            // The shapes of `older` are still in use, and are removed next time.
             index.forget_shapes();
             older
         };
         self.end_feeds(&older, |slot| Event::TableChanged { slot });
     }
 
-    /// Tells the subscribers of feeds that have left the index.
+    /// Notifies the subscribers of feeds that were removed from the index.
     fn end_feeds(&self, feeds: &[Arc<Feed>], event: fn(Slot) -> Event) {
         for feed in feeds {
             for subscriber in feed.subscribers.lock().iter() {
@@ -433,7 +441,7 @@ impl Hub {
         }
     }
 
-    /// Ends a subscription; false if there is none of that id.
+    /// Terminates a subscription. Returns false if there is none with this id.
     pub(crate) fn kill(&self, live_id: &str) -> bool {
         let all = self.members();
         let Some((_, found)) = all.iter().find(|(_, member)| member.live_id() == live_id) else {
@@ -443,7 +451,7 @@ impl Hub {
         true
     }
 
-    /// Every subscription with its feed, to be looked at without a lock.
+    /// Returns every subscription with its feed, for use without holding a lock.
     pub(crate) fn members(&self) -> Vec<(Arc<Feed>, Arc<Subscriber>)> {
         let mut members = Vec::new();
         for feed in self.feeds(|_| true) {
@@ -467,8 +475,11 @@ impl Hub {
     }
 }
 
-/// Tells the subscribers of a feed what the change means to it. `last` is the last one of the commit that they are told.
-/// `forms` are those in which other feeds got the change: each member of a room has a feed, and all share the bytes.
+/// Queues a change for the subscribers of a feed that it affects. `last` is the last seq of the commit that they
+/// receive.
+///
+/// `forms` holds the encodings that other feeds received. Each member of a chat room has a separate feed, and they all
+/// share the encoded bytes.
 fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<Routed>>) {
     match feed.judge(change) {
         Ok(None) => {}
@@ -485,12 +496,12 @@ fn deliver(feed: &Feed, change: &Arc<Change>, last: SeqId, forms: &mut Vec<Arc<R
                 subscriber.queue.push_change(subscriber.slot, &forms[at]);
             }
         }
-        // The query itself fails now: reading it again finds out how, and ends the subscription.
+        // The query's filter failed on this row. Reading from storage reproduces the error and fails the subscription.
         Err(_) => feed.overflow(),
     }
 }
 
-/// The thread that routes commits.
+/// The handle of the thread that routes commits.
 pub(crate) struct Router {
     hub: Arc<Hub>,
     sender: Mutex<Option<SyncSender<Committed>>>,
@@ -512,7 +523,7 @@ impl Router {
         })
     }
 
-    /// Does not block (I7). Of what does not fit, the router learns only which tables it concerns.
+    /// Queues a commit without blocking (I7). If it does not fit, the router learns only which tables it changed.
     pub(crate) fn send(&self, committed: Committed) {
         let sender = self.sender.lock();
         let Some(sender) = &*sender else { return };
@@ -529,12 +540,12 @@ impl Router {
         if let Some(committed) = refused {
             self.hub.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
             self.hub.lose(committed);
-            // Wakes the router if nothing else does.
+            // Wakes the router in case its queue is empty.
             let _ = sender.try_send(Committed::default());
         }
     }
 
-    /// Routes what waits, then ends the thread.
+    /// Routes the queued commits and stops the thread.
     pub(crate) fn close(&self) {
         self.sender.lock().take();
         if let Some(thread) = self.thread.lock().take()

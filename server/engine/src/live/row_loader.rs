@@ -1,7 +1,8 @@
-//! Rows of a feed at one snapshot, step by step in seq order: all of them, or those that changed since a seq (I6).
+//! Reads a feed's rows from one snapshot, in batches: either all rows, or those that changed since a seq (I6). Such a
+//! read is called a load.
 //!
-//! A load in seq order can go on from any row that was sent: everything after it is found by its seq. Of a load in another
-//! order the seqs are kept. So each goes on after its snapshot was given back.
+//! A load can continue after its database snapshot was released. In seq order, the remaining rows are those after the
+//! last seq that was sent. In any other order, the load keeps the seqs of the remaining rows.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeSet, VecDeque, btree_map};
@@ -23,28 +24,30 @@ use super::limit_window::Window;
 use super::system_tables::Reading;
 use crate::error::Error;
 
-/// Rows that one step reads at most, whether they match or not: bounds how long others wait for a thread.
+/// The maximum number of rows that one batch scans, whether or not they match. It bounds how long other jobs wait for a
+/// thread.
 const SCAN_ROWS_MAX: usize = 100_000;
 
-/// Rows after which a scan lets others go first: some milliseconds.
+/// The number of rows after which a scan yields to other jobs, which takes a few milliseconds to reach.
 const ROWS_PER_TURN: usize = 4_096;
 
-/// Rows that a window passes over along a key or index before it looks for its own in another way.
+/// The number of non-matching rows that a window skips along a key or index before it falls back to another access
+/// path.
 const PASSED_OVER_MAX: usize = 8_192;
 
-/// Deletes of one step.
+/// The maximum number of deletes in one batch.
 const GONE_MAX: usize = 1_000;
 
-/// Bytes of rows after which a step ends.
+/// The size at which a batch takes no further row.
 const STEP_BYTES: usize = 512 << 10;
 
-/// Rows that are put in order in memory for one subscription.
+/// The maximum number of rows that are sorted in memory for one subscription.
 const ORDERED_ROWS_MAX: usize = 100_000;
 
-/// Their memory, and that of the rows of a window. Dozens of subscriptions load at the same time.
+/// The memory limit for those rows, and for the rows of a window. Dozens of subscriptions can load concurrently.
 pub(crate) const ORDERED_BYTES_MAX: usize = 16 << 20;
 
-/// Why rows could not be read.
+/// An error from reading a subscription's rows.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]
@@ -56,7 +59,7 @@ pub(crate) enum LoadError {
         ORDERED_BYTES_MAX >> 20
     )]
     TooManyToOrder,
-    /// Nobody reads this.
+    /// The subscription was removed, so no client sees this error.
     #[error("the subscription is gone")]
     Gone,
     #[error("{}", .0.message)]
@@ -69,20 +72,22 @@ impl From<kalam_store::Error> for LoadError {
     }
 }
 
-/// Gives a load's turn to others, calls its argument, which may block, and waits for the next turn.
+/// A function that releases the job's concurrency slot, calls its argument, which may block, and then waits for a slot
+/// again.
 pub type Pause<'a> = dyn Fn(&mut dyn FnMut()) + 'a;
 
-/// When rows are read, and what their reader owes to others: a scan has no bound but the table's.
+/// The time, cancellation token and cooperative scheduling of a scan. A scan must yield, because only the size of the
+/// table bounds it.
 pub(crate) struct Pace<'a> {
     pub(crate) now: Timestamp,
-    /// Held by the subscription that the rows are for.
+    /// The cancellation token, which the subscription keeps alive.
     pub(crate) wanted: &'a Weak<()>,
     pub(crate) pause: &'a Pause<'a>,
     pub(crate) rows: Cell<usize>,
 }
 
 impl Pace<'_> {
-    /// A row is about to be read.
+    /// Counts a row that is about to be read, and periodically yields and checks for cancellation.
     fn row(&self) -> Result<(), LoadError> {
         let rows = self.rows.get() + 1;
         self.rows.set(rows);
@@ -93,7 +98,8 @@ impl Pace<'_> {
         Ok(())
     }
 
-    /// Without its turn if that takes time: a slow bucket holds up nobody else's load.
+    /// Waits for a read. If it is not ready, the job's slot is released meanwhile, so that a slow bucket does not delay
+    /// other loads.
     pub(crate) fn wait<T>(&self, reading: impl Future<Output = T>) -> T {
         let mut reading = pin!(reading);
         if let Poll::Ready(read) = reading
@@ -115,15 +121,15 @@ impl Pace<'_> {
     }
 }
 
-/// The rows of a table at one moment.
+/// A consistent snapshot of a table's rows.
 pub(crate) enum View {
     Stored(Snapshot),
-    /// Of a table that the server fills.
+    /// The polled rows of a system table.
     Served(Reading),
 }
 
 impl View {
-    /// Of the newest change that it has.
+    /// Returns the seq of the newest change in the snapshot.
     pub(crate) fn seq(&self) -> Result<SeqId, kalam_store::Error> {
         match self {
             Self::Stored(snapshot) => Ok(meta::LAST_SEQ
@@ -133,7 +139,7 @@ impl View {
         }
     }
 
-    /// The first deletes after a seq. Of a table that the server fills nothing is known but its rows.
+    /// Returns the first tombstones after a seq. A system table has none.
     fn tombstones(
         &self,
         feed: &Feed,
@@ -164,7 +170,7 @@ fn reader(snapshot: &Snapshot, feed: &Feed, now: Timestamp) -> SliceReader {
     .within(feed.permit().cloned())
 }
 
-/// Asks the keys and indexes of the snapshot: a feed may be older than an index.
+/// Runs `ask` with the indexes of the snapshot instead of the feed's, because a feed can be older than an index.
 fn find<T>(
     reader: &SliceReader,
     feed: &Feed,
@@ -182,59 +188,59 @@ fn find<T>(
     })?)
 }
 
-/// A load and where it reads.
+/// A load in progress, with the snapshot that it reads.
 pub(crate) struct Load {
     view: View,
-    /// The rows of the view that may match, if a key or index tells.
+    /// The rows that may match, if a key or index can narrow them down.
     listed: OnceCell<Option<Listed>>,
     pub(crate) rest: Rest,
 }
 
-/// What is left of a load.
+/// The position of a load, from which it can continue in another snapshot.
 pub(crate) struct Rest {
-    /// Seq of the newest change that the load has.
+    /// The seq of the newest change that the load reflects.
     pub(crate) snapshot_seq: SeqId,
-    /// Rows up to here were sent.
+    /// The seq up to which rows have been sent.
     pub(crate) rows_after: SeqId,
-    /// The receiver has no row that a delete up to here could mean.
+    /// The seq up to which deletes cannot affect any row that the client has.
     pub(crate) deletes_after: SeqId,
-    /// The rows that are left to send, in the order of ORDER BY; else they come in seq order.
+    /// The remaining rows in ORDER BY order, or `None` if rows are sent in seq order.
     pub(crate) ordered: Option<VecDeque<SeqId>>,
-    /// The window whose first rows are sent; kept from then on.
+    /// The window whose visible rows are being sent. The subscription maintains it afterwards.
     pub(crate) window: Option<Window>,
 }
 
-/// A row that the receiver must forget.
+/// A row that the client must remove.
 #[derive(Debug)]
 pub(crate) struct Gone {
-    /// Of the delete, or of the version that does not match any more.
+    /// The seq of the delete, or of the version that no longer matches.
     pub(crate) seq: SeqId,
-    /// Of the version that was deleted, as far as it is known.
+    /// The seq of the deleted version, if it is known.
     pub(crate) old_seq: Option<SeqId>,
-    /// Values of the primary key.
+    /// The values of the primary key.
     pub(crate) key: Vec<Value>,
 }
 
-/// One piece of a load: first what is gone, then rows, all of them after the steps before.
+/// One batch of a load: removed rows first, then current rows. All of them follow those of earlier batches.
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) gone: Vec<Gone>,
     pub(crate) rows: Vec<(SeqId, Row)>,
-    /// Everything up to here is sent with this step; `None` in rows that are not in seq order.
+    /// The seq up to which everything is sent with this batch. It is `None` while rows are not in seq order.
     pub(crate) last: Option<SeqId>,
     pub(crate) more: bool,
 }
 
-/// How deletes may stand among rows.
+/// The order of deletes relative to rows within a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Interleaving {
-    /// A step ends before a delete that follows one of its rows: each message is after the one before.
+    /// A batch stops before a delete that follows one of its rows, so that all messages are in seq order.
     Strict,
-    /// Deletes of a step come before its rows: for clients that take a step as one.
+    /// All deletes of a batch precede its rows. This is for clients that apply a batch atomically.
     Grouped,
 }
 
-/// Rows of a slice in seq order.
+/// An iterator over the rows of a slice in seq order.
 struct Rows<'a> {
     source: Source<'a>,
     pace: &'a Pace<'a>,
@@ -298,7 +304,7 @@ impl Load {
         }
     }
 
-    /// Every row.
+    /// Starts a load of all rows.
     pub(crate) fn all(view: View) -> Result<Self, LoadError> {
         let snapshot_seq = view.seq()?;
         let rest = Rest {
@@ -311,7 +317,7 @@ impl Load {
         Ok(Self::new(view, rest))
     }
 
-    /// What changed since.
+    /// Starts a load of the changes after a seq.
     pub(crate) fn since(view: View, after: SeqId) -> Result<Self, LoadError> {
         let rest = Rest {
             snapshot_seq: after,
@@ -323,8 +329,8 @@ impl Load {
         Self::again(view, rest)
     }
 
-    /// What is left, at a newer snapshot. With an order of its own the load stays as old as it was: what has changed
-    /// since is left out, and to be read after it.
+    /// Continues a load in a newer snapshot. An ordered load keeps its original snapshot seq: rows that have changed
+    /// since are omitted, and must be read afterwards.
     pub(crate) fn again(view: View, mut rest: Rest) -> Result<Self, LoadError> {
         if rest.ordered.is_none() {
             rest.snapshot_seq = view.seq()?;
@@ -332,7 +338,7 @@ impl Load {
         Ok(Self::new(view, rest))
     }
 
-    /// Only the newest rows of the result.
+    /// Restricts the load to the newest `count` rows of the result.
     pub(crate) fn keep_last(
         &mut self,
         feed: &Feed,
@@ -356,7 +362,7 @@ impl Load {
         Ok(())
     }
 
-    /// Puts the rows in the order of the query.
+    /// Sorts the rows in query order.
     pub(crate) fn order(&mut self, feed: &Feed, pace: &Pace<'_>) -> Result<(), LoadError> {
         let ordering = ordering_columns(feed);
         let mut found = Vec::new();
@@ -381,7 +387,7 @@ impl Load {
         Ok(())
     }
 
-    /// Keeps a window of the rows and sends what stands in it.
+    /// Loads the LIMIT window, and restricts the load to its visible rows.
     pub(crate) fn window(&mut self, feed: &Feed, pace: &Pace<'_>) -> Result<(), LoadError> {
         let window = Window::load(self, feed, pace)?;
         self.rest.ordered = Some(window.visible().iter().map(|(seq, _)| *seq).collect());
@@ -389,7 +395,7 @@ impl Load {
         Ok(())
     }
 
-    /// Shows each row of the result, in seq order.
+    /// Calls `visit` for each row of the result, in seq order.
     pub(crate) fn visit(
         &self,
         feed: &Feed,
@@ -405,8 +411,9 @@ impl Load {
         Ok(())
     }
 
-    /// Shows the first `count` rows of the result's order and perhaps others, as far as a key or index has that order. False if
-    /// none has, or if too few of its rows match: what was shown then says nothing.
+    /// Calls `visit` for the first `count` rows in query order, and possibly more, by scanning a key or index that has
+    /// this order. Returns false if there is no such index or too few of its rows match. The visited rows must then be
+    /// discarded.
     pub(crate) fn visit_first(
         &self,
         feed: &Feed,
@@ -460,7 +467,8 @@ impl Load {
         Ok(false)
     }
 
-    /// A receiver that has older rows must also learn of those that match no more, so nothing is left out for it (I6).
+    /// Returns the candidate rows from a key or index. A client that has older rows must also learn which ones no
+    /// longer match, so its load is never narrowed (I6).
     fn listed(&self, reader: &SliceReader, feed: &Feed) -> Result<Option<&Listed>, LoadError> {
         let Rest {
             snapshot_seq,
@@ -479,7 +487,7 @@ impl Load {
         Ok(self.listed.get_or_init(|| listed).as_ref())
     }
 
-    /// The next piece, of about `rows_max` rows.
+    /// Reads the next batch of about `rows_max` rows.
     pub(crate) fn step(
         &mut self,
         feed: &Feed,
@@ -558,7 +566,7 @@ impl Load {
     }
 }
 
-/// The columns that say where a row stands beside another.
+/// Returns the columns that determine the order of rows.
 fn ordering_columns(feed: &Feed) -> BTreeSet<usize> {
     let terms = feed.shape.query.order_by.iter();
     let named = terms.filter_map(|term| match term.column {
@@ -568,7 +576,7 @@ fn ordering_columns(feed: &Feed) -> BTreeSet<usize> {
     named.chain(feed.table().def.key_indexes()).collect()
 }
 
-/// Rows and tombstones of one step, merged by seq.
+/// A builder that merges the rows and tombstones of one batch by seq.
 struct Merge<'a> {
     feed: &'a Feed,
     now: Timestamp,
@@ -579,11 +587,11 @@ struct Merge<'a> {
 }
 
 impl Merge<'_> {
-    /// True if there is nothing after this step.
+    /// Fills the batch. Returns true if it is the last one.
     fn fill(&mut self, load: &Load, pace: &Pace<'_>) -> Result<bool, LoadError> {
         let after = load.rest.deletes_after.max(load.rest.rows_after);
         let tombstones = load.view.tombstones(self.feed, after, self.now)?;
-        // Those that did not fit come with the next step, and so do the rows behind them.
+        // Tombstones that did not fit belong to the next batch, and so do the rows after them.
         let horizon = if tombstones.len() == GONE_MAX {
             tombstones.last().map(|tombstone| tombstone.seq)
         } else {
@@ -614,7 +622,8 @@ impl Merge<'_> {
         Ok(horizon.is_none())
     }
 
-    /// A key that was deleted more than once is told once. Rows of a stream are told apart by seq.
+    /// Keeps only the last tombstone of each key. Rows of a STREAM table are identified by seq, so all of their
+    /// tombstones are kept.
     fn last_of_each_key(&self, mut tombstones: Vec<Tombstone>) -> Vec<Tombstone> {
         if self.feed.ttl_seconds().is_none() {
             let mut seen = BTreeSet::new();
@@ -625,10 +634,10 @@ impl Merge<'_> {
         tombstones
     }
 
-    /// False if the row belongs to the next step.
+    /// Adds a row. Returns false if it belongs to the next batch.
     fn row(&mut self, load: &Load, seq: SeqId, row: Row) -> Result<bool, LoadError> {
         if !self.feed.matches(&row, seq)? {
-            // Its older version may have matched. Rows of a stream have none.
+            // An older version of the row may have matched. Rows of a STREAM table have no older versions.
             if seq > load.rest.deletes_after && self.feed.ttl_seconds().is_none() {
                 let key = key_of(self.feed, &row);
                 return Ok(self.gone(seq, None, key));
@@ -645,7 +654,7 @@ impl Merge<'_> {
         Ok(true)
     }
 
-    /// A tombstone whose key lives again says nothing: the row comes with its own seq.
+    /// Adds a tombstone. It is skipped if its key was inserted again, because that row is sent with its own seq.
     fn bury(&mut self, load: &Load, tombstone: Tombstone) -> Result<bool, LoadError> {
         let types = self.feed.table().layouts.key_types();
         let is_stream = self.feed.ttl_seconds().is_some();
@@ -657,7 +666,7 @@ impl Merge<'_> {
         Ok(self.gone(tombstone.seq, Some(tombstone.old_seq), key))
     }
 
-    /// False if the delete belongs to the next step.
+    /// Adds a removed row. Returns false if it belongs to the next batch.
     fn gone(&mut self, seq: SeqId, old_seq: Option<SeqId>, key: Vec<Value>) -> bool {
         let strict = self.interleaving == Interleaving::Strict;
         if self.step.gone.len() >= GONE_MAX || (strict && !self.step.rows.is_empty()) {
@@ -669,7 +678,7 @@ impl Merge<'_> {
     }
 }
 
-/// The values of a row's primary key.
+/// Returns the values of a row's primary key.
 fn key_of(feed: &Feed, row: &Row) -> Vec<Value> {
     feed.table()
         .def

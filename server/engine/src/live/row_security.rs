@@ -1,6 +1,7 @@
-//! The user of a feed on a table with policies, and the rows that those allow (I16).
+//! Row-level security for live queries (I16).
 //!
-//! A feed keeps the permit that it began with. When the user's memberships change it ends, and its subscriptions begin anew.
+//! A feed keeps the policy filter that it was created with. When the user's memberships change, the feed is closed and
+//! its subscriptions resync.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,14 +14,15 @@ use kalam_sql::Predicate;
 use crate::apply::membership_changes::MemberChange;
 use crate::policies::as_type;
 
+/// The user and policy filter of a feed on a table with policies.
 pub(crate) struct Viewer {
     pub(crate) user: UserId,
-    /// The one that all of the user's feeds and statements share, unless the feed is pinned.
+    /// The policy filter. All of the user's feeds and statements share it, unless this feed is pinned.
     pub(crate) permit: Arc<Permit>,
-    /// A column that the permit lists, and the only value that the query wants in it: one room. Other rooms are no concern of
-    /// such a feed.
+    /// A column that the policy filter lists, and the single value that the query selects in it, such as one chat room.
+    /// Membership changes for other values do not affect a pinned feed.
     pub(crate) pinned: Option<(usize, Value)>,
-    /// The newest change of memberships that the permit has.
+    /// The seq of the last membership change that the policy filter reflects.
     pub(crate) as_of: SeqId,
     is_outdated: AtomicBool,
 }
@@ -49,12 +51,12 @@ impl Viewer {
         }
     }
 
-    /// Whether a later permit of the user gives the feed the same rows.
+    /// Returns whether a newer policy filter of the user allows the same rows for this feed.
     pub(crate) fn agrees_with(&self, permit: Arc<Permit>) -> bool {
         narrowed(permit, self.pinned.as_ref()).has_same_lists(&self.permit)
     }
 
-    /// Whether a change of this user's or anybody's memberships may give the feed other rows.
+    /// Returns whether a change to this user's memberships, or to those of all users, may change the feed's rows.
     pub(crate) fn is_concerned(&self, table: &TableDef, change: &MemberChange) -> bool {
         let concerns = |membership: &Membership| {
             let Some(member) = &change.member else {
@@ -71,7 +73,7 @@ impl Viewer {
         change.seq > self.as_of && conditions.flat_map(|one| &one.memberships).any(concerns)
     }
 
-    /// True the first time.
+    /// Marks the feed as outdated. Returns true on the first call.
     pub(crate) fn outdate(&self) -> bool {
         !self.is_outdated.swap(true, Ordering::AcqRel)
     }

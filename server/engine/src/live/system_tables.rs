@@ -1,5 +1,5 @@
-//! Live queries of tables that the server fills (`system.*`). Nobody commits their rows: they are read again while
-//! somebody subscribes, and what differs from the reading before becomes changes.
+//! Live queries on system tables (`system.*`). Their rows are computed instead of committed, so a table is polled while
+//! it has subscribers, and the differences between two polls become changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,41 +17,41 @@ use parking_lot::{Condvar, Mutex};
 use super::routing::Hub;
 use crate::catalog::Table;
 
-/// Least time between two readings.
+/// The minimum interval between two polls.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time is at least so many times what the last reading took: large tables are read less often.
+/// The minimum interval as a multiple of the last poll's duration, so that large tables are polled less often.
 const REST_PER_READING: u32 = 10;
 
-/// Tables that are not stored have numbers from here on.
+/// The first table number of system tables.
 const FIRST_NUMBER: u32 = u32::MAX - 0xffff;
 
-/// A table that the server fills.
+/// The definition of a system table that supports subscriptions.
 #[derive(Clone, Copy, Debug)]
 pub struct ServedTable {
     pub name: &'static str,
     pub columns: &'static [(&'static str, DataType)],
-    /// Columns that tell its rows apart.
+    /// The columns that identify a row.
     pub key: &'static [&'static str],
 }
 
-/// Gives the rows of the table with that name, as administrators see them.
+/// A function that returns the rows of the named system table, as administrators see them.
 pub type ReadRows = Box<dyn Fn(&str, Timestamp) -> Result<Vec<Row>, ServerError> + Send + Sync>;
 
-/// Whether rows of the table are read, not stored.
+/// Returns whether the number belongs to a system table.
 pub(crate) const fn is_served(table: TableNumber) -> bool {
     table.0 >= FIRST_NUMBER
 }
 
-/// The rows of a table at one moment.
+/// The rows of a system table as of one poll.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
-    /// Of the newest change.
+    /// The seq of the newest change.
     pub(crate) seq: SeqId,
     pub(crate) rows: Arc<BTreeMap<SeqId, Row>>,
 }
 
-/// A reading and where in it each key is.
+/// The last poll of a table, with the seq of each key's row.
 #[derive(Default)]
 struct Known {
     reading: Reading,
@@ -59,7 +59,7 @@ struct Known {
 }
 
 impl Known {
-    /// Takes the rows as they are by now. Gives what has changed, in order.
+    /// Replaces the rows with a new poll, and returns the changes in order.
     fn read(&mut self, table: &Table, rows: Vec<Row>, now: Timestamp) -> Vec<Change> {
         let mut left = std::mem::take(&mut self.seqs);
         let known = Arc::make_mut(&mut self.reading.rows);
@@ -109,20 +109,21 @@ impl Known {
     }
 }
 
-/// Tables that the server fills, and their rows while somebody subscribes to them.
+/// The system tables that support subscriptions, and the thread that polls them.
 pub(crate) struct Served {
     hub: Arc<Hub>,
     tables: BTreeMap<&'static str, Arc<Table>>,
     read: ReadRows,
     watched: Mutex<Watched>,
-    /// Wakes the thread before its time.
+    /// The signal that wakes the thread early, to stop it.
     stop: Condvar,
 }
 
+/// The tables that currently have subscribers.
 #[derive(Default)]
 struct Watched {
     tables: BTreeMap<TableNumber, Known>,
-    /// Reads again from time to time; there while there is something to read.
+    /// The polling thread, which runs only while there is a table to poll.
     thread: Option<JoinHandle<()>>,
     is_closed: bool,
 }
@@ -153,7 +154,8 @@ impl Served {
         self.tables.get(name)
     }
 
-    /// The rows by now. Whoever has joined a feed of the table gets all later changes.
+    /// Polls a table and returns its rows. A subscriber that has already joined a feed of the table receives all later
+    /// changes.
     pub(crate) fn reading(
         self: &Arc<Self>,
         table: &Table,
@@ -167,7 +169,7 @@ impl Served {
         Ok(reading)
     }
 
-    /// Changes are handed over under the lock of `known`, so that they arrive in order.
+    /// Polls a table and routes its changes. The lock is held meanwhile, so that changes arrive in order.
     fn read_again(
         &self,
         table: &Table,
@@ -202,7 +204,7 @@ impl Served {
             let tables = &mut watched.tables;
             tables.retain(|number, _| self.hub.has_feeds(*number));
             if tables.is_empty() {
-                // Whoever subscribes next starts another thread.
+                // The next subscription starts a new thread.
                 watched.thread = None;
                 return;
             }
@@ -211,7 +213,7 @@ impl Served {
                     && let Err(error) = self.read_again(table, known, Timestamp::now())
                 {
                     tracing::warn!(%error, table = %table.def.id, "a system table was not read");
-                    // Its subscribers read it themselves, and begin anew or learn the error.
+                    // Its subscribers poll it themselves, and either resync or receive the error.
                     self.hub
                         .overflow_tables(&BTreeSet::from([table.def.number]));
                 }
@@ -220,7 +222,7 @@ impl Served {
         }
     }
 
-    /// Ends the thread.
+    /// Stops the thread.
     pub(crate) fn close(&self) {
         let thread = {
             let mut watched = self.watched.lock();

@@ -1,4 +1,4 @@
-//! What depends on one order of events between a connection, its jobs and the writer; the test decides that order.
+//! Tests of races between a connection, its load jobs and the writer. Each test controls the order of events.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -88,7 +88,7 @@ impl Bench {
         self.finish(commands);
     }
 
-    /// The rest of a commit that has begun.
+    /// Completes a commit that has already begun.
     pub(super) fn finish(&mut self, commands: Vec<Command>) {
         let mut batch = self.store.batch();
         for command in commands {
@@ -109,7 +109,7 @@ impl Bench {
         self.commit(vec![Command::Meta(command)]);
     }
 
-    /// Adds a column.
+    /// Returns a command that adds a column.
     pub(super) fn alteration(&self) -> Command {
         let mut table = self.table.clone();
         table.columns.push(column(3, "added"));
@@ -123,7 +123,7 @@ impl Bench {
         self.commit(vec![altered]);
     }
 
-    /// Adds a text.
+    /// Adds a TEXT column.
     fn add_body(&mut self) {
         let Command::Meta(MetaCommand::AlterTable { mut table }) = self.alteration() else {
             unreachable!("it is one");
@@ -132,7 +132,7 @@ impl Bench {
         self.define(MetaCommand::AlterTable { table });
     }
 
-    /// One commit with a row for each id.
+    /// Inserts a row for each id, in one commit.
     pub(super) fn insert(&mut self, ids: impl IntoIterator<Item = i64>) {
         let columns = self.table.columns.len();
         self.insert_rows(
@@ -141,7 +141,7 @@ impl Bench {
         );
     }
 
-    /// A commit for each row, with a body of some length.
+    /// Inserts a row with a body of `length` bytes for each id, each in its own commit.
     fn insert_bodies(&mut self, ids: impl IntoIterator<Item = i64>, length: usize) {
         for id in ids {
             let id = Value::BigInt(id);
@@ -191,7 +191,7 @@ impl Bench {
     }
 }
 
-/// Somebody who may subscribe to everything.
+/// Returns an identity that may subscribe to every table.
 fn identity() -> Identity {
     Identity {
         caller: Caller::new(UserId::new("alice").unwrap(), Role::Dba),
@@ -200,7 +200,7 @@ fn identity() -> Identity {
     }
 }
 
-/// The server's side of a connection, and what its peer is told.
+/// The server side of a connection, and the messages that it has sent.
 pub(super) struct Client {
     pub(super) conn: Conn,
     pub(super) jobs: Vec<LoadJob>,
@@ -208,7 +208,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Leaves the job that begins the subscription to be run.
+    /// Sends a subscribe message. Its load job is queued but not run.
     pub(super) fn subscribe(&mut self, sql: &str, options: serde_json::Value) {
         let message = json!({
             "type": "subscribe",
@@ -244,7 +244,7 @@ impl Client {
         self.drain();
     }
 
-    /// Runs what waits until nothing does.
+    /// Processes events and runs jobs until none are left.
     pub(super) fn settle(&mut self) {
         self.take_events();
         while !self.jobs.is_empty() {
@@ -254,7 +254,8 @@ impl Client {
         }
     }
 
-    /// What was said since the last call: rows by id, with a minus if they went, and everything else by name.
+    /// Asserts the messages sent since the last call. Rows appear as their id, with a minus sign if removed, and other
+    /// messages by name.
     #[track_caller]
     pub(super) fn assert_told(&mut self, expected: &[&str]) {
         let mut told = Vec::new();
@@ -300,7 +301,7 @@ fn i6_a_row_written_between_alter_and_the_new_load_comes() {
     }
 }
 
-/// Another copy of the data folder gave out the number at a time when this one was not running.
+/// Another copy of the data directory assigned the seq while this copy was not running.
 #[test]
 fn i6_nobody_resumes_from_a_number_of_another_copy() {
     let mut bench = Bench::new();
@@ -314,13 +315,13 @@ fn i6_nobody_resumes_from_a_number_of_another_copy() {
         client.settle();
         client.assert_told(told);
     }
-    // With the clock behind there is no time that was left out.
+    // No gap is recorded while the clock is behind.
     seq_gaps::leave_out(&bench.store, START).unwrap();
     let gaps = GAPS.get(&bench.store.snapshot(), &GroupId::LOCAL).unwrap();
     assert_eq!(gaps.unwrap().len(), 1);
 }
 
-/// What was read by the old schema is not sent, whichever comes first: the rows or the news.
+/// Rows that were read with the old schema are not sent, whether the rows or the notification arrive first.
 #[test]
 fn i6_a_table_that_changes_before_the_first_rows_are_sent_is_read_again() {
     for news_first in [true, false] {
@@ -342,7 +343,7 @@ fn i6_a_table_that_changes_before_the_first_rows_are_sent_is_read_again() {
     }
 }
 
-/// It joined the feed of the old table, then by itself that of the new one.
+/// The subscription joined the feed of the old table version, and then moved to the feed of the new one.
 #[test]
 fn the_end_of_a_feed_that_was_left_does_not_concern_a_subscription() {
     let bench = Bench::new();
@@ -368,7 +369,7 @@ fn i6_a_window_that_is_read_again_after_alter_begins_anew() {
     client.subscribe("SELECT * FROM notes ORDER BY id LIMIT 2", json!({}));
     client.settle();
     client.assert_told(&["ack"]);
-    // More than may wait.
+    // More changes than the queue holds.
     bench.insert([3, 4]);
     client.take_events();
     let reading = client.jobs.remove(0);
@@ -380,7 +381,7 @@ fn i6_a_window_that_is_read_again_after_alter_begins_anew() {
     client.assert_told(&[&reason, "ack", "1", "3"]);
 }
 
-/// The newest row alone would be a window of one.
+/// Honouring `last_rows` would shrink the window to one row.
 #[test]
 fn a_window_is_as_large_as_its_limit_whatever_last_rows_says() {
     let mut bench = Bench::new();
@@ -392,7 +393,7 @@ fn a_window_is_as_large_as_its_limit_whatever_last_rows_says() {
     client.assert_told(&["ack", "1", "2", "3"]);
 }
 
-/// Row after row ends. 34 are kept for a window of two.
+/// The rows expire one by one. A window of two keeps 34 rows.
 #[test]
 fn a_window_of_events_is_read_again_when_too_few_are_left() {
     const TTL_SECONDS: u32 = 100;
@@ -457,7 +458,7 @@ fn i6_whoever_leaves_takes_no_other_subscriber_along() {
     assert_eq!(bench.live.subscriptions(), 0);
 }
 
-/// Its load would read 10,000 rows for nobody.
+/// Otherwise the load would scan 10,000 rows for no subscriber.
 #[test]
 fn a_scan_ends_with_its_subscription() {
     const SQL: &str = "SELECT * FROM notes WHERE n < 0";
@@ -498,7 +499,7 @@ fn a_scan_ends_with_its_subscription() {
 
 const BODY_BYTES: usize = 900_000;
 
-/// 18 rows of that size fit.
+/// Eighteen rows of this size fit into the limit.
 #[test]
 fn rows_to_put_in_order_have_a_limit_in_bytes() {
     let mut bench = Bench::new();
@@ -506,7 +507,7 @@ fn rows_to_put_in_order_have_a_limit_in_bytes() {
     bench.insert_bodies(1..=19, BODY_BYTES);
     let cases: [(&str, &[&str]); 4] = [
         ("added", &["SubscriptionFailed"]),
-        // Only what they are ordered by is kept.
+        // Only the sort columns are kept in memory.
         ("n DESC", &["ack", "19"]),
         ("id LIMIT 19", &["SubscriptionFailed"]),
         ("id LIMIT 18", &["ack", "1"]),
@@ -567,7 +568,7 @@ fn subscribers_of_a_system_table_that_cannot_be_read_learn_it() {
     client.assert_told(&["SubscriptionFailed"]);
 }
 
-/// What a client sent in time is not late because the server takes its time.
+/// Credentials that arrived in time do not time out because the server is slow.
 #[test]
 fn credentials_that_are_being_checked_have_no_deadline() {
     let bench = Bench::new();
@@ -591,7 +592,7 @@ fn credentials_that_are_being_checked_have_no_deadline() {
     assert!(conn.is_authenticated());
 }
 
-/// A slow client pauses longer than a snapshot is kept for it.
+/// A slow client pauses for longer than its snapshot is held.
 #[test]
 fn i7_an_ordered_load_goes_on_after_its_snapshot_was_given_back() {
     let mut bench = Bench::new();
@@ -617,7 +618,7 @@ fn i7_an_ordered_load_goes_on_after_its_snapshot_was_given_back() {
     assert!(info.last_seq > SeqId::ZERO);
 }
 
-/// They are found by the constant, whatever else their texts say.
+/// The feeds are indexed by the constant, regardless of the rest of their query text.
 #[test]
 fn i6_every_filter_with_the_same_constant_hears_of_its_rows() {
     let filters = ["n = 7", "7 = n", "n = 7 AND id > 0", "n = 8"];

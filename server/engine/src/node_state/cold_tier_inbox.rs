@@ -1,4 +1,4 @@
-//! What commits have left for the thread of the cold tier. The writer never waits for that thread.
+//! Passes notifications from commits to the cold tier thread, without ever making the writer thread wait for it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::OnceLock;
@@ -8,18 +8,20 @@ use parking_lot::Mutex;
 
 use crate::apply::SliceName;
 
-/// Growing slices that are kept in memory.
+/// The maximum number of growing slices that are tracked in memory.
 pub(crate) const SLICES_MAX: usize = 100_000;
 
+/// The notifications that have accumulated since the cold tier thread last read them.
 #[derive(Default)]
 pub(crate) struct News {
-    /// Hot rows that slices of tables with a flush policy have gained.
+    /// The number of hot rows that each slice has gained. Only tables with a flush policy are counted.
     pub grown: HashMap<SliceName, u64>,
-    /// Tables with more such slices than were counted.
+    /// Tables with growing slices that were not counted, because `SLICES_MAX` was reached.
     pub uncounted: BTreeSet<TableNumber>,
     pub has_file_work: bool,
 }
 
+/// A mailbox that merges notifications until the cold tier thread takes them.
 #[derive(Default)]
 pub(crate) struct ColdNews {
     unread: Mutex<Option<News>>,
@@ -27,7 +29,7 @@ pub(crate) struct ColdNews {
 }
 
 impl ColdNews {
-    /// `wake` is called with the first news after each [`take`](Self::take), and must not block.
+    /// Registers `wake`, which is called for the first notification after each [`take`](Self::take). It must not block.
     pub fn listen(&self, wake: impl Fn() + Send + Sync + 'static) {
         self.wake.get_or_init(|| Box::new(wake));
     }

@@ -1,21 +1,22 @@
-//! When accounts were used last: in memory, and from time to time in their records, so that no request costs a write.
+//! Tracks when each account was last used. The times are kept in memory and written to the account records
+//! periodically, so that a request does not cost a write.
 
 use std::collections::BTreeMap;
 
 use kalam_model::{Timestamp, UserId};
 use parking_lot::Mutex;
 
-/// Later uses do not count before this time has passed. Each that counts is a change to whoever watches `system.users`.
+/// The resolution of last-seen times. It is coarse because each update is a change for subscribers of `system.users`.
 pub const SEEN_STEP_MS: u64 = 60_000;
 
-/// The accounts that were used lately. Grows with them, not with all that there are.
+/// The last-seen times of recently active accounts. Its size does not depend on the total number of accounts.
 #[derive(Default)]
 pub(crate) struct Seen(Mutex<Times>);
 
 #[derive(Default)]
 struct Times {
     unwritten: BTreeMap<UserId, Timestamp>,
-    /// What was written last: readers may have a snapshot from before.
+    /// The times that were written last. They are kept because a reader may hold a snapshot from before that write.
     written: BTreeMap<UserId, Timestamp>,
 }
 
@@ -35,19 +36,19 @@ impl Seen {
         }
     }
 
-    /// None if the record knows it.
+    /// Returns the time in memory, or `None` if the account record is up to date.
     pub(crate) fn last(&self, id: &UserId) -> Option<Timestamp> {
         self.0.lock().last(id)
     }
 
-    /// What no record has yet.
+    /// Returns the times that have not been written to the account records yet.
     pub(crate) fn unwritten(&self) -> Vec<(UserId, Timestamp)> {
         let times = self.0.lock();
         let unwritten = times.unwritten.iter();
         unwritten.map(|(id, at)| (id.clone(), *at)).collect()
     }
 
-    /// The records have these.
+    /// Marks these times as written to the account records.
     pub(crate) fn written(&self, seen: Vec<(UserId, Timestamp)>) {
         let mut times = self.0.lock();
         for (id, at) in &seen {

@@ -8,13 +8,13 @@ use quick_cache::sync::Cache;
 
 use crate::error::Error;
 
-/// Accounts in memory. The others are read when they are asked for.
+/// The number of cached accounts. Others are read on demand.
 const USERS_CACHED: usize = 16_384;
 
-/// Accounts by name, absent ones included.
+/// Accounts by name. A name without an account is cached too.
 pub(crate) struct UserCache {
     users: Cache<UserId, Option<Arc<UserRecord>>>,
-    /// Counts the changes, so that a reader never puts back what it read before one.
+    /// A count of invalidations, which keeps a reader from caching a record that it read before one.
     changes: Mutex<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Runs the subquery of a policy for one user. The policies of the table that it reads do not count here.
+//! Runs a policy's membership subquery for one user. The policies of the table that the subquery reads are not applied.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,13 +14,15 @@ use super::Rights;
 use crate::catalog::Table;
 use crate::error::Error;
 
-/// Rows after which others go first.
+/// The number of rows after which the scan yields to other tasks.
 const ROWS_PER_TURN: usize = 1_024;
 
-/// What a transaction has written so far to tables that policies read: each key with its row, or without if it was deleted.
+/// A transaction's uncommitted writes to membership tables: each key with its new row, or with `None` if it was
+/// deleted.
 pub type PendingRows<'a> = BTreeMap<TableNumber, HashMap<&'a RowKey, Option<&'a Row>>>;
 
-/// The values that the query selects, in the type of the column that is compared with them. There are none if its table is gone.
+/// Returns the values that the subquery selects, converted to the type of the column that they are compared with. The
+/// set is empty if the subquery's table no longer exists.
 pub(super) async fn read(
     rights: Rights<'_>,
     query: &MemberQuery,
@@ -55,13 +57,14 @@ pub(super) async fn read(
     Ok(ValueSet::new(values.collect()))
 }
 
-/// `None` if the filter fails for this user whatever the row.
+/// Binds a policy's filter for one user. Returns `None` if binding fails, in which case no row satisfies the filter.
 pub(super) fn bind(filter: &RowFilter, table: &TableDef, user: &UserId) -> Option<Predicate> {
     let expr = kalam_sql::parse_expr(&filter.sql).ok()?;
     Predicate::bind(&expr, table, None, &[], user).ok()
 }
 
-/// An integer in another width, or NULL if it has no room there. Other values have the type already.
+/// Converts an integer to the width of `data_type`, or to NULL if it does not fit. Other values already have the right
+/// type.
 pub(crate) fn as_type(value: Value, data_type: DataType) -> Value {
     let number = match value {
         Value::SmallInt(number) => i64::from(number),
@@ -76,7 +79,7 @@ pub(crate) fn as_type(value: Value, data_type: DataType) -> Value {
     }
 }
 
-/// A query for one user and one version of its table.
+/// A membership subquery that is bound to one user and one version of its table.
 struct Bound<'a> {
     table: &'a Table,
     selected: usize,
@@ -100,7 +103,8 @@ impl<'a> Bound<'a> {
         })
     }
 
-    /// Those of the user by key or index. All of them only after `--recover`, which loses indexes.
+    /// Returns the user's rows, found by primary key or index. The whole table is scanned only after `--recover`, which
+    /// loses indexes.
     fn stored_rows(
         &self,
         rights: Rights<'_>,

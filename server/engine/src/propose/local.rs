@@ -1,4 +1,4 @@
-//! The proposer of a single node.
+//! The single-node proposer: a queue and the writer thread, which applies commands with group commit.
 
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -19,43 +19,47 @@ use crate::live::Live;
 use crate::options::Durability;
 use crate::recovery::unclean_shutdown;
 
-/// Commands that may wait for the thread; further ones wait in their tasks.
+/// The capacity of the command queue. When it is full, callers wait.
 const QUEUE_COMMANDS_MAX: usize = 1_024;
 
-/// Commands that share a commit.
+/// The maximum number of commands in one commit.
 const COMMIT_COMMANDS_MAX: usize = 1_024;
 
-/// Bytes after which a commit takes no further command.
+/// The size at which a commit takes no further command.
 const COMMIT_BYTES_MAX: usize = 32 << 20;
 
-/// From this size on a command needs room in the allowance of large commands.
+/// The size from which a command counts towards `LARGE_WAITING_BYTES_MAX`.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// Large commands that may wait, in bytes altogether.
+/// The maximum total size of the large commands in the queue.
 const LARGE_WAITING_BYTES_MAX: usize = 128 << 20;
 
-/// The conditions of topics are parsed and evaluated by recursion. Only what is used of a stack takes memory.
+/// The writer thread's stack size. Topic source conditions are parsed and evaluated recursively. Only the used part of
+/// a stack takes memory.
 const STACK_BYTES: usize = 8 << 20;
 
 pub(crate) struct LocalOptions {
     pub(crate) durability: Durability,
 }
 
+/// The channel on which a command's result is returned.
 type Answer = oneshot::Sender<Result<Applied, Error>>;
 
+/// A queued command.
 struct Proposal {
     command: Command,
     bytes: usize,
     answer: Answer,
-    /// Gets the state right after the command. Only commands that change no rows may ask, as several share one.
+    /// A channel for a snapshot taken right after the command. Only commands that change no rows may request one,
+    /// because several commands share a snapshot.
     pin: Option<oneshot::Sender<Snapshot>>,
-    /// Given back when the command is applied.
+    /// The command's share of the budget for large commands, released when it is applied.
     _room: Option<OwnedSemaphorePermit>,
 }
 
-/// Orders the commands of all groups of this node in one thread.
+/// A proposer that orders the commands of all groups of this node on one thread.
 pub struct LocalProposer {
-    /// `None` wakes the writer so that it sees `closing`.
+    /// The command queue. `None` wakes the writer thread so that it sees `closing`.
     queue: mpsc::Sender<Option<Proposal>>,
     closing: Arc<AtomicBool>,
     large: Arc<Semaphore>,
@@ -106,14 +110,14 @@ impl LocalProposer {
         self.health.check().is_ok()
     }
 
-    /// For threads without a runtime.
+    /// Proposes a command from a thread that has no async runtime, and blocks until it is applied.
     pub(crate) fn propose_blocking(&self, command: Command) -> Result<Applied, Error> {
         self.enqueue(command, None)?
             .blocking_recv()
             .map_err(|_| self.gone())?
     }
 
-    /// The same for several commands, which may then share a commit.
+    /// Proposes several commands, which may share a commit, and blocks until they are applied.
     pub(crate) fn propose_all(&self, commands: Vec<Command>) -> Result<Vec<Applied>, Error> {
         let answers = commands
             .into_iter()
@@ -125,7 +129,8 @@ impl LocalProposer {
             .collect()
     }
 
-    /// The same for commands that change no rows. Each answer comes with the rows as they were at its command.
+    /// Proposes several commands that change no rows, and blocks. Each result comes with a snapshot of the rows as of
+    /// its command.
     pub(crate) fn propose_pinned(
         &self,
         commands: Vec<Command>,
@@ -145,7 +150,7 @@ impl LocalProposer {
         answers.collect()
     }
 
-    /// Makes every commit so far durable, whatever the durability.
+    /// Fsyncs all commits so far, regardless of the durability setting.
     pub(crate) fn sync(&self, store: &Store) -> Result<(), Error> {
         self.health.check_failure()?;
         Ok(store
@@ -173,11 +178,11 @@ impl LocalProposer {
         Ok(answered)
     }
 
-    /// Takes no further command, answers those that wait, syncs and joins the threads.
+    /// Stops accepting commands, completes the queued ones, fsyncs and joins the threads.
     pub(crate) fn close(&self) {
         self.health.close();
         self.closing.store(true, Ordering::Release);
-        // If the queue is full, the writer is awake.
+        // A full queue means that the writer thread is already awake.
         let _ = self.queue.try_send(None);
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
@@ -186,7 +191,7 @@ impl LocalProposer {
         }
     }
 
-    /// Why there is nobody to answer.
+    /// Returns the error that explains why the writer thread is no longer responding.
     fn gone(&self) -> Error {
         self.health
             .check()
@@ -243,7 +248,7 @@ fn bytes_of(command: &Command) -> usize {
     }
 }
 
-/// Turns a panic of the thread into a state that others see.
+/// A guard that marks the proposer as failed if the writer thread panics.
 struct Ended(Health);
 
 impl Drop for Ended {
@@ -254,16 +259,16 @@ impl Drop for Ended {
     }
 }
 
-/// The thread's own state.
+/// The state of the writer thread.
 struct Writer {
     store: Store,
     applier: Applier,
     live: Arc<Live>,
     health: Health,
     closing: Arc<AtomicBool>,
-    /// Syncs behind the commits; without it each syncs itself.
+    /// The background fsync of relaxed durability. Without it, each commit is fsynced itself.
     timer: Option<SyncTimer>,
-    /// Whether the run has said that it has rows which are not synced.
+    /// Whether the marker for unsynced STREAM rows has been written since startup.
     streams_at_risk: bool,
     proposals: mpsc::Receiver<Option<Proposal>>,
 }
@@ -283,7 +288,8 @@ impl Writer {
                 self.commit_some(&mut waiting, &mut answers);
             }
             if self.closing.load(Ordering::Acquire) {
-                // Who waits for room in the queue is refused; what is in it is still applied.
+                // Callers that wait for space in the queue are rejected. Commands that are already queued are still
+                // applied.
                 self.proposals.close();
             }
         }
@@ -296,7 +302,7 @@ impl Writer {
         }
     }
 
-    /// Unless a commit or a sync has failed.
+    /// Records a clean shutdown, unless a commit or fsync has failed.
     fn end_in_order(&self) {
         if self.health.check_failure().is_ok()
             && let Err(error) = unclean_shutdown::end(&self.store)
@@ -305,7 +311,8 @@ impl Writer {
         }
     }
 
-    /// One commit with as many commands as fit. It ends after commands that ask for a snapshot.
+    /// Commits as many commands as fit into one batch. The batch is closed after a run of commands that request a
+    /// snapshot.
     fn commit_some(
         &mut self,
         waiting: &mut Peekable<impl Iterator<Item = Proposal>>,
@@ -333,7 +340,8 @@ impl Writer {
         for pin in pins {
             let _ = pin.send(self.store.snapshot());
         }
-        // What was applied in memory only is not answered with success, and neither is a rejection that relied on it.
+        // If the commit failed, its commands were applied in memory only. They all fail, including rejections that may
+        // depend on that state.
         let failed = self.health.check_failure().is_err();
         for (answer, applied) in answers.drain(..) {
             let applied = if failed {
@@ -341,13 +349,13 @@ impl Writer {
             } else {
                 applied
             };
-            // Whoever has gone away gets no answer; the command stays.
+            // The caller may have gone away. The command remains applied.
             let _ = answer.send(applied);
         }
     }
 
-    /// What a change of a definition or an account means for rows goes to the data group right behind it, in the same
-    /// commit.
+    /// Applies a command. If it changes a definition or purges an account, the corresponding data group command is
+    /// applied right after it, in the same commit.
     fn apply(&mut self, batch: &mut Batch, command: Command) -> Result<Applied, Error> {
         let removal = match &command {
             Command::Meta(MetaCommand::DropTable { number, .. }) => {
@@ -381,7 +389,7 @@ impl Writer {
         match self.applier.apply(batch, follow_up) {
             Ok(_) => Ok(applied),
             Err(error) => {
-                // Half of a change must not be answered, nor built upon.
+                // A half-applied change must not be acknowledged or built upon.
                 if let Error::Store(error) = &error {
                     self.health.fail(error);
                 }
@@ -408,8 +416,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Rows of STREAM tables are not synced. Subscribers see them all the same, so the first of a run leave a mark that is.
-    /// Without the mark a hole in the log counts as damage, so until then removals are synced too.
+    /// Decides whether a commit is fsynced.
+    ///
+    /// STREAM rows are not fsynced, but subscribers see them anyway. The first such commit after startup therefore
+    /// writes a marker, and is fsynced. Without the marker, a hole in the log counts as corruption, so removals are
+    /// fsynced too until it is written.
     fn sync_of(&mut self, batch: &mut Batch, effects: &Effects) -> Sync {
         if self.timer.is_some() {
             return Sync::No;

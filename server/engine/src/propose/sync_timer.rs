@@ -1,5 +1,5 @@
-//! The fsync of `Durability::Relaxed`: a thread that syncs the log once per window in which something was written, and
-//! sleeps while nothing is.
+//! The background fsync of `Durability::Relaxed`. A thread syncs the write-ahead log once per window in which something
+//! was written, and sleeps otherwise.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -23,6 +23,7 @@ struct Shared {
     changed: Condvar,
 }
 
+/// The handle of the fsync thread.
 pub(super) struct SyncTimer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -43,7 +44,7 @@ impl SyncTimer {
         })
     }
 
-    /// Something was written that no fsync has covered yet.
+    /// Signals that there is a write that no fsync has covered yet.
     pub(super) fn mark_dirty(&self) {
         let mut state = self.shared.state.lock();
         if !state.dirty {
@@ -52,7 +53,7 @@ impl SyncTimer {
         }
     }
 
-    /// Syncs what is left and joins the thread.
+    /// Fsyncs any remaining writes and joins the thread.
     pub(super) fn close(&mut self) {
         self.shared.state.lock().closing = true;
         self.shared.changed.notify_one();

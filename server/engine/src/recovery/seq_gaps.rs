@@ -1,18 +1,19 @@
-//! Numbers that this database has never given out.
+//! Records the ranges of sequence numbers that this database has never assigned (I6).
 //!
-//! Sequence numbers carry the time. A client that comes from another copy of the data folder, newer than the one that was
-//! restored or made anew, therefore resumes from a number that the first write afterwards passes: nothing would show that
-//! it has rows which are not here. So each start leaves out the numbers of the time before it, and remembers that (I6).
+//! Sequence numbers are derived from the time. After a data directory is restored or re-created, a client may resume
+//! from a number that the previous, newer copy assigned. The first write here would pass that number, and nothing would
+//! show that the client has rows which this database lacks. Each start therefore skips the numbers of its downtime and
+//! records the gap.
 
 use kalam_link_core::SeqId;
 use kalam_model::{GroupId, Timestamp};
 use kalam_store::meta::{GAPS, Gap, LAST_SEQ};
 use kalam_store::{Reader, Store, Sync};
 
-/// Starts that are remembered.
+/// The number of gaps that are kept, at one per start.
 const GAPS_MAX: usize = 256;
 
-/// Leaves out the numbers up to `now`. With a clock that is behind there are none.
+/// Skips the sequence numbers up to `now` and records the gap. There is no gap if the clock is behind the last seq.
 pub(crate) fn leave_out(store: &Store, now: Timestamp) -> Result<(), kalam_store::Error> {
     let mut batch = store.batch();
     let last = LAST_SEQ.get(&batch, &GroupId::LOCAL)?.unwrap_or_default();
@@ -31,7 +32,7 @@ pub(crate) fn leave_out(store: &Store, now: Timestamp) -> Result<(), kalam_store
     batch.commit(Sync::Yes)
 }
 
-/// Whether the number was left out.
+/// Returns whether `seq` lies in a recorded gap.
 pub(crate) fn is_left_out(reader: &impl Reader, seq: SeqId) -> Result<bool, kalam_store::Error> {
     let gaps = GAPS.get(reader, &GroupId::LOCAL)?.unwrap_or_default();
     Ok(gaps.iter().any(|gap| gap.after < seq && seq < gap.before))

@@ -1,8 +1,8 @@
-//! What a run leaves behind that does not sync each commit and does not end in order.
+//! Detects an unclean shutdown that may have lost commits which were not yet fsynced.
 //!
-//! When the machine dies, such a run loses its last commits, which subscribers may have seen. They must not go on as if
-//! these were there (I6), and their sequence numbers must not be given out again. With durability `relaxed` any commit may
-//! be lost, with `sync` those that hold only rows of STREAM tables.
+//! Subscribers may have seen the lost commits. They must not resume as if those commits existed (I6), and the lost
+//! sequence numbers must not be assigned again. With durability `relaxed`, any commit can be lost. With `sync`, only
+//! commits that contain nothing but STREAM rows can be lost.
 
 use kalam_model::{GroupId, SeqId, TableKind, Timestamp};
 use kalam_store::meta::{
@@ -13,14 +13,15 @@ use kalam_store::{Batch, Store, Sync};
 use crate::error::Error;
 use crate::options::Durability;
 
-/// How much later than the last commit that is there a lost one may be: twice the longest window of `relaxed`, and more
-/// than a system keeps a log in memory that nobody syncs.
+/// The maximum time between the last surviving commit and a lost one. It is twice the longest `relaxed` window, and
+/// longer than an operating system keeps unsynced data in memory.
 const LOST_MS_MAX: u64 = 120_000;
 
-/// Before anything else of a run. After an unclean end, what the group gives out lies above everything that it gave out
-/// before, and nobody goes on from below where something may be missing.
+/// Runs first at startup. After an unclean shutdown, it raises the last seq above any that may have been lost, and
+/// raises the resume floors so that no client resumes across the loss. It then records which commits are at risk from
+/// now on.
 ///
-/// Whether the machine died or only the process is not known here.
+/// A process crash cannot be distinguished from a power failure here, so both are treated alike.
 pub(crate) fn begin(store: &Store, durability: Durability, now: Timestamp) -> Result<(), Error> {
     let mut batch = store.batch();
     let before = AT_RISK.get(&batch, &Whole)?.unwrap_or_default();
@@ -63,7 +64,7 @@ fn raise_floors(batch: &mut Batch, lost: AtRisk, now: Timestamp) -> Result<(), E
     Ok(())
 }
 
-/// Above every number that was given out. The time tells, unless the clock has gone back since.
+/// Returns a seq above all that were ever assigned. The current time gives one, unless the clock has been set back.
 fn above_lost(last_seq: SeqId, now: Timestamp) -> SeqId {
     let now_ms = now.unix_ms();
     if SeqId::at_time(now_ms) > last_seq {
@@ -73,13 +74,15 @@ fn above_lost(last_seq: SeqId, now: Timestamp) -> SeqId {
     }
 }
 
-/// With the first commit of a run that holds only rows of STREAM tables and is not synced otherwise.
+/// Records that STREAM rows are at risk. Call it for the first commit after startup that contains only STREAM rows and
+/// would not otherwise be fsynced.
 pub(crate) fn mark_streams(batch: &mut Batch) {
     AT_RISK.put(batch, &Whole, &AtRisk::Streams);
 }
 
-/// After the last commit of a run that had something at risk: it has reached the disk, or does with this. The second time
-/// shows that the first has ended: whatever the log lacks before them was damaged later.
+/// Records a clean shutdown after unsynced commits, which this also makes durable. The record is written twice: the
+/// second write proves that the first fsync completed, so anything missing from the log before them is later
+/// corruption.
 pub(crate) fn end(store: &Store) -> Result<(), kalam_store::Error> {
     for _ in 0..2 {
         let mut batch = store.batch();

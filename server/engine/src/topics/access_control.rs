@@ -1,4 +1,5 @@
-//! Access control for messages: a consumer may read all from shared tables, and per-user ones whose owner it may impersonate.
+//! Access control for topic messages. A consumer may read all messages from shared tables, and messages from per-user
+//! tables if it may impersonate their owner.
 //!
 //! Permissions are checked at delivery against the current accounts, as for a query of the rows themselves.
 
@@ -11,7 +12,7 @@ use crate::engine::Engine;
 use crate::error::Error;
 use crate::users::Users;
 
-/// The permissions of a consumer at one moment.
+/// The current permissions of a consumer.
 pub(super) struct Access<'a> {
     users: &'a Users,
     catalog: Arc<Catalog>,
@@ -39,7 +40,8 @@ impl<'a> Access<'a> {
         })
     }
 
-    /// Whether a message is from a shared slice. If the message does not say, the table of that name decides.
+    /// Returns whether a message is from a shared slice. If the message does not record that, the current table with
+    /// that name decides.
     pub(super) fn is_shared(&self, stored: Option<bool>, table: &str) -> bool {
         let look_up = || {
             let (namespace, name) = table.split_once('.')?;
@@ -49,7 +51,8 @@ impl<'a> Access<'a> {
         stored.or_else(look_up).unwrap_or(false)
     }
 
-    /// A dropped account counts too: its messages stay until it is purged.
+    /// Returns whether the consumer may read `owner`'s messages. The owner may be a dropped account, whose messages
+    /// remain until it is purged.
     pub(super) fn may_read_rows_of(&self, owner: &UserId) -> Result<bool, Error> {
         let account = self.users.get(owner)?;
         Ok(account.is_some_and(|account| self.consumer.may_impersonate(&account)))

@@ -1,7 +1,9 @@
-//! ACK, NACK and KEEP. None of them affects a topic or group that was re-created after the messages were delivered.
+//! Executes ACK, NACK and KEEP, which are together called reports. A report never affects a topic or consumer group
+//! that was re-created after the messages were delivered.
 //!
-//! A report that names an incarnation is checked against it. An ACK without one is checked against the
-//! [fence](kalam_store::topic::fence): below the fence, it counts only for messages that the current group has received.
+//! A report that names an incarnation of the group is checked against it. An ACK without one is checked against the
+//! [fence](kalam_store::topic::fence): below the fence, it applies only to messages that the current group has
+//! received.
 
 use std::time::Duration;
 
@@ -22,9 +24,9 @@ pub enum Reported {
     Acknowledged,
     /// Some or all offsets of an ACK were ignored, because they refer to a dropped topic or group.
     Stale,
-    /// How many messages of a NACK the worker had.
+    /// The number of messages in a NACK that the worker had leased.
     Returned(usize),
-    /// How many messages of a KEEP the worker had.
+    /// The number of messages in a KEEP that the worker had leased.
     Kept(usize),
 }
 
@@ -36,7 +38,7 @@ struct CurrentAck {
 }
 
 impl Engine {
-    /// `worker` is `None` for HTTP requests, which together count as one worker.
+    /// Executes an ACK, NACK or KEEP. `worker` is `None` for HTTP requests, which together count as one worker.
     pub async fn report(
         &self,
         def: &TopicDef,
@@ -100,7 +102,7 @@ impl Engine {
         Ok(ack.outcome)
     }
 
-    /// `None` if the whole ACK is stale.
+    /// Returns the part of an ACK that refers to the current group, or `None` if all of it is stale.
     fn current_part(
         &self,
         def: &TopicDef,
@@ -109,7 +111,8 @@ impl Engine {
         messages: &Acknowledged,
     ) -> Result<Option<CurrentAck>, Error> {
         let desk = self.published.topics.desk(def.number);
-        // The snapshot is taken under the lock, so a delivered message is either open in the lanes or acknowledged in it.
+        // The snapshot is taken under the lock, so a delivered message is either open in the assignment or acknowledged
+        // in the snapshot.
         let all_lanes = desk.lanes.lock();
         let snapshot = self.snapshot();
         let position =
@@ -127,7 +130,8 @@ impl Engine {
 
         let lanes = all_lanes.get(&(target.group.clone(), target.partition));
         let lanes = lanes.filter(|lanes| Some(lanes.incarnation) == current);
-        // Any connection may acknowledge a delivery, except a socket that still could mean its delivery from the dropped group.
+        // Any connection may acknowledge a delivery, except one that could be referring to its own delivery from the
+        // dropped group.
         let only_own = worker.is_some_and(|worker| worker.used_other_group(def, target, current));
         let was_delivered = |offset: u64| {
             let receiver = lanes.and_then(|lanes| lanes.last_receiver(offset));

@@ -1,4 +1,5 @@
-//! CONSUME: looks at the store, and again whenever the topic has changed, until there are messages or the time is over.
+//! Executes CONSUME as a long poll. It reads the topic, and reads it again after each change, until there are messages
+//! or the wait times out.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,28 +23,30 @@ use crate::consumers::{Delivery, Desk, Holder, Lanes, Worker};
 use crate::engine::Engine;
 use crate::error::Error;
 
-/// An answer takes no further message once it has so many bytes.
+/// The size at which a response takes no further message.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 
-/// Heads that are read at once.
+/// The number of message headers that are read at a time.
 const PAGE_MESSAGES: usize = 256;
 
-/// Pages, and messages that turn out to be gone, after which one look lets other tasks have their turn.
+/// The number of steps after which a poll yields to other tasks. A step is a page read, or a message that no longer
+/// exists.
 const LOOK_STEPS_MAX: usize = 16;
 
-/// The answer of a CONSUME.
+/// The result of a CONSUME.
 #[derive(Clone, Debug, Default)]
 pub struct Consumed {
     pub deliveries: Vec<Delivery>,
-    /// Of a single partition: after the last message of the answer, or without one after all that were looked at.
+    /// The offset after the last returned message or, if none was returned, after all that were examined. It is
+    /// meaningful only for a single partition.
     pub next_offset: u64,
-    /// Whether more could have been given.
+    /// Whether more messages were available.
     pub has_more: bool,
-    /// Messages that were passed over because the consumer may not read them.
+    /// The number of messages that were skipped because the consumer may not read them.
     pub skipped: u64,
 }
 
-/// Messages of one partition that a group has skipped and the store does not know of yet.
+/// Messages of one partition that a consumer group has skipped, and that are not yet recorded in the database.
 struct Skips {
     group: GroupName,
     partition: u16,
@@ -51,27 +54,27 @@ struct Skips {
     offsets: Vec<u64>,
 }
 
-/// One look at the partitions of a CONSUME.
+/// One attempt to read messages from the partitions of a CONSUME.
 struct Look<'a> {
     consume: &'a Consume,
     access: Access<'a>,
     snapshot: Snapshot,
-    /// Older messages have expired, whether they are removed yet or not.
+    /// The retention cutoff. Older messages have expired, even if they have not been removed yet.
     kept_from: Timestamp,
     now: Instant,
     consumed: Consumed,
     bytes: usize,
     steps: usize,
-    /// When a message that is taken comes again.
+    /// The time at which the next lease expires and its message can be redelivered.
     due_at: Option<Instant>,
-    /// Partitions in which the group has not begun.
+    /// The partitions that the consumer group has not joined yet.
     unjoined: Vec<u16>,
     skips: Vec<Skips>,
 }
 
 impl Engine {
-    /// Gives messages to a worker, or without a group to a reader. `None` is the worker that all HTTP requests are. Dropping the
-    /// future while it waits for messages takes none.
+    /// Returns messages for a member of a consumer group, or for a consumer without a group. `worker` is `None` for
+    /// HTTP requests, which together count as one worker. Dropping the future while it waits leases no messages.
     pub async fn consume(
         &self,
         def: &TopicDef,
@@ -93,12 +96,13 @@ impl Engine {
                 .transpose()?;
         }
         loop {
-            // Before the look, so that no change falls between it and the wait.
+            // Register for notifications before polling, so that no change is missed between the poll and the wait.
             let mut changed = pin!(desk.changed.notified());
             changed.as_mut().enable();
             let look = match &consume.group {
                 Some(group) => {
-                    // The snapshot is taken under the lock: lanes never know of more acknowledgements than it has.
+                    // The snapshot is taken under the lock, so that it contains every acknowledgement that the
+                    // assignment has seen.
                     let mut lanes = desk.lanes.lock();
                     let look = self.look(def, caller, consume)?;
                     look.take(&partitions, (group, holder), &mut lanes)?
@@ -135,7 +139,8 @@ impl Engine {
         }
     }
 
-    /// The topic may have been dropped while the consumer waited, and the account may have lost its right.
+    /// Starts a poll. It checks the topic and the permissions again, because either may have changed while the consumer
+    /// waited.
     fn look<'a>(
         &'a self,
         def: &TopicDef,
@@ -161,7 +166,7 @@ impl Engine {
         })
     }
 
-    /// If this fails or is cancelled, the group's next CONSUME tries again.
+    /// Records skipped messages in the database. If this fails or is cancelled, the group's next CONSUME retries it.
     async fn store_skips(&self, def: &TopicDef, desk: &Desk, skips: Skips) -> Result<(), Error> {
         let command = TopicCommand::Skip {
             group: skips.group.clone(),
@@ -203,7 +208,7 @@ impl Engine {
     }
 }
 
-/// In the order in which they are looked at: a busy one does not keep the others waiting.
+/// Returns the partitions in polling order. The order rotates, so that a busy partition cannot starve the others.
 fn partitions(def: &TopicDef, consume: &Consume, desk: &Desk) -> Result<Vec<Partition>, Error> {
     if let Some(index) = consume.partition {
         return Ok(vec![partition_of(def, index)?]);
@@ -215,7 +220,7 @@ fn partitions(def: &TopicDef, consume: &Consume, desk: &Desk) -> Result<Vec<Part
 }
 
 impl Look<'_> {
-    /// For a reader without a group. `cursors` are where earlier looks have ended.
+    /// Reads messages for a consumer without a group. `cursors` holds the offsets at which earlier polls stopped.
     fn read(
         mut self,
         partitions: &[Partition],
@@ -256,7 +261,8 @@ impl Look<'_> {
         Ok(self)
     }
 
-    /// For a worker of a group. Takes nothing unless the group has begun in all of the partitions.
+    /// Leases messages to a member of a consumer group. Leases nothing unless the group has joined all of the
+    /// partitions.
     fn take(
         mut self,
         partitions: &[Partition],
@@ -281,7 +287,8 @@ impl Look<'_> {
                 *lanes = new();
             }
             lanes.time_out(self.now);
-            // Not as this worker: it may still be at work on a message that somebody else has acknowledged.
+            // Do not close them as this worker, which may still be processing a message that another consumer has
+            // acknowledged.
             lanes.close_below(position.next, Holder::Http);
             lanes.unread = lanes.unread.max(position.next);
             self.take_from(position, lanes, holder)?;
@@ -343,7 +350,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Opens the messages of the next page.
+    /// Reads the next page of message headers and opens those messages.
     fn read_on(&mut self, position: &Position, lanes: &mut Lanes, end: u64) -> Result<(), Error> {
         let limit = lanes.room().min(PAGE_MESSAGES);
         let page = topic::heads(&self.snapshot, position.partition, lanes.unread, limit)?;
@@ -363,7 +370,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// The message, unless it has been acknowledged, has expired or is gone since it was opened.
+    /// Returns the message, unless it was acknowledged, expired or removed since it was opened.
     fn open_message(&self, position: &Position, offset: u64) -> Result<Option<Message>, Error> {
         if position.has_acknowledged(&self.snapshot, offset)? {
             return Ok(None);

@@ -1,6 +1,7 @@
-//! API keys: drawn here, given out once, and kept as a hash.
+//! API keys. A key is generated here, shown once, and stored only as a hash.
 //!
-//! A key reads `kalam_<id>_<secret>`. The secret has 256 random bits, so a fast hash protects it as well as a slow one.
+//! A key has the form `kalam_<id>_<secret>`. The secret has 256 random bits, so a fast hash protects it as well as a
+//! slow one.
 
 use std::sync::Arc;
 
@@ -18,10 +19,10 @@ use crate::propose::done;
 const ID_BYTES: usize = 8;
 const SECRET_BYTES: usize = 32;
 
-/// Names the thing in errors.
+/// The object type in error messages.
 const KIND: &str = "API key";
 
-/// A key to be made.
+/// An API key to be created.
 #[derive(Clone, Debug)]
 pub struct NewApiKey {
     pub name: String,
@@ -30,7 +31,7 @@ pub struct NewApiKey {
 }
 
 impl Users {
-    /// Makes a key for the account as it is in `user`, and returns its text: this once.
+    /// Creates a key for this version of the account, and returns the key. It cannot be retrieved later.
     pub async fn create_api_key(
         &self,
         user: &UserRecord,
@@ -62,7 +63,7 @@ impl Users {
         }
     }
 
-    /// Ends the key, with the sockets that it opened and the tokens that it asked for.
+    /// Revokes the key, which also closes its connections and invalidates the tokens that were issued with it.
     pub async fn drop_api_key(&self, key: &ApiKey) -> Result<(), Error> {
         let id = key.id.clone();
         match self.meta(MetaCommand::DropApiKey { id }).await? {
@@ -81,7 +82,7 @@ impl Users {
         Ok(meta::API_KEYS.get(&self.store.snapshot(), id)?)
     }
 
-    /// Signs in by the text of a key.
+    /// Authenticates an API key.
     pub fn verify_api_key(
         &self,
         text: &str,

@@ -1,19 +1,20 @@
-//! Which addresses count as one client.
+//! Groups the IP addresses that count as one client for login limits.
 
 use std::net::IpAddr;
 
-/// An IPv4 address, or the network part of an IPv6 address: whoever has one address of such a network has all of it.
+/// An IPv4 address, or the /64 prefix of an IPv6 address. A client that has one address in such a prefix controls all
+/// of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Network(u128);
 
 impl Network {
-    /// None comes before it.
+    /// The smallest value, for range scans.
     pub(super) const FIRST: Self = Self(0);
 }
 
 impl From<IpAddr> for Network {
     fn from(address: IpAddr) -> Self {
-        // A /64 is the least that one subscriber gets.
+        // A /64 is the smallest block that an internet provider assigns to a customer.
         const HOST_BITS: u128 = u64::MAX as u128;
         match address.to_canonical() {
             IpAddr::V4(address) => Self(address.to_ipv6_mapped().to_bits()),

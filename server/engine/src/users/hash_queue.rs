@@ -1,5 +1,5 @@
-//! Whose password is hashed next. Hashes are slow by design, so few run at a time and others wait. Clients take turns: one
-//! that sends many waits for itself, and does not keep others out.
+//! A fair queue for password hashing. Hashes are slow by design, so only a few run concurrently. Clients are served
+//! round-robin, so a client that sends many passwords delays only itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,31 +10,32 @@ use tokio::sync::oneshot;
 use super::client_network::Network;
 use crate::error::Error;
 
-/// Hashes at a time: each takes 19 MB and a core.
+/// The number of concurrent hashes. Each takes 19 MB and one CPU core.
 const HASHES_AT_A_TIME: usize = 2;
 
-/// Hashes that may wait for their turn.
+/// The maximum number of queued hashes.
 const HASHES_WAITING_MAX: usize = 256;
 
-/// Who hashes and who waits.
+/// A semaphore for password hashing that is fair between clients.
 pub(super) struct Turns(Mutex<Queue>);
 
 struct Queue {
     free: usize,
-    /// By round and arrival. In each round every client has one turn.
+    /// The waiters, ordered by round and then by arrival. Each client is served once per round.
     waiting: BTreeMap<(u64, u64), Waiting>,
-    /// Of clients that have nothing in the queue.
+    /// The round in which a client with nothing queued is placed.
     round: u64,
     arrivals: u64,
 }
 
+/// A request that waits for a hashing slot.
 struct Waiting {
-    /// None: whoever sets passwords.
+    /// The client that signs in, or `None` for requests that set a password.
     client: Option<Network>,
     turn: oneshot::Sender<Turn>,
 }
 
-/// The right to hash. The next one gets it when it is dropped.
+/// A slot for computing one hash. Dropping it passes the slot to the next waiter.
 pub(super) struct Turn(Arc<Turns>);
 
 impl Drop for Turn {
@@ -54,7 +55,7 @@ impl Turns {
         })))
     }
 
-    /// Waits for a turn. Fails if too many wait and `client` has the most of them.
+    /// Waits for a slot. Fails if the queue is full and `client` has the most requests in it.
     pub(super) async fn take(self: &Arc<Self>, client: Option<Network>) -> Result<Turn, Error> {
         let turn = self.ask(client).await;
         turn.map_err(|_| Error::TooManyLogins { retry_after_s: 1 })
@@ -67,15 +68,15 @@ impl Turns {
         answer
     }
 
-    /// Gives the free turns to those who wait.
+    /// Hands the free slots to waiters.
     fn give(self: &Arc<Self>) {
         while let Some(turn) = self.next() {
-            // Whoever has gone meanwhile does not take it: it comes back by being dropped.
+            // If the waiter has gone away, the slot is dropped, which frees it again.
             let _ = turn.send(Turn(Arc::clone(self)));
         }
     }
 
-    /// Takes a free turn for whoever comes next. The queue is not locked when that one is told.
+    /// Reserves a free slot for the next waiter. The lock is released before that waiter is notified.
     fn next(&self) -> Option<oneshot::Sender<Turn>> {
         self.0.lock().next()
     }
@@ -90,7 +91,7 @@ impl Queue {
         self.arrivals += 1;
         self.waiting.insert((round, self.arrivals), new);
         if self.waiting.len() > HASHES_WAITING_MAX {
-            // Of the client that has the most: its sender is told by the end of the channel.
+            // Evicts a request of the client that has the most. Closing its channel notifies it.
             self.waiting.pop_last();
         }
     }
@@ -100,7 +101,7 @@ impl Queue {
             let ((round, _), next) = self.waiting.pop_first()?;
             if !next.turn.is_closed() {
                 self.free -= 1;
-                // Newcomers are behind those who have waited for the next round.
+                // New clients are placed behind those that already wait for the next round.
                 self.round = round + 1;
                 return Some(next.turn);
             }
@@ -121,7 +122,7 @@ mod tests {
         Some(Network::from(IpAddr::from([203, 0, 113, number])))
     }
 
-    /// Turns that are all taken, by the first client.
+    /// Returns a queue whose slots are all held by the first client.
     fn taken() -> (Arc<Turns>, Vec<Turn>) {
         let turns = Turns::new();
         let taken = (0..HASHES_AT_A_TIME)

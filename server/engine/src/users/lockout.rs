@@ -1,8 +1,10 @@
-//! Slows down whoever guesses passwords. An address that fails again and again is locked out of the name that it tries;
-//! others are not, so that a stranger who knows a name cannot keep its owner out. Against guesses from many addresses, all
-//! of them together have a bound as well, which does not hold for those from which the owner has signed in.
+//! Login lockout, which slows down password guessing.
 //!
-//! Kept in memory: a restart forgives, an attacker cannot restart the server.
+//! An IP address that fails repeatedly is locked out of the user name that it tries. Other addresses are not, so an
+//! attacker who knows a name cannot lock out its owner. To limit distributed guessing, all addresses also share a
+//! failure limit per name. Addresses from which the owner has signed in are exempt from it.
+//!
+//! The state is kept in memory. A restart clears it, but an attacker cannot restart the server.
 
 use std::collections::BTreeMap;
 
@@ -13,41 +15,44 @@ use quick_cache::sync::Cache;
 use super::client_network::Network;
 use crate::error::Error;
 
-/// Failures in a row before an address is locked out of a name.
+/// The number of consecutive failures after which an address is locked out of a name.
 const FAILURES_MAX: u32 = 5;
 
 const SECOND_US: i64 = 1_000_000;
 
-/// The first lock; each further failure doubles it.
+/// The duration of the first lockout. Each further failure doubles it.
 const LOCK_FIRST_S: i64 = 15 * 60;
 
 const LOCK_LONGEST_S: i64 = 24 * 60 * 60;
 
-/// Failures of an address count for so long after the last one: longer than any lock, so that the next one doubles it.
+/// How long an address's failures are remembered after the last one. This exceeds the longest lockout, so that the next
+/// failure still doubles it.
 const REMEMBERED_S: i64 = 2 * LOCK_LONGEST_S;
 
-/// Failures of all addresses together before strange ones are locked out of a name. As many as NIST SP 800-63B allows.
+/// The number of failures from all addresses after which untrusted addresses are locked out of a name. It is the
+/// maximum that NIST SP 800-63B allows.
 const ACCOUNT_FAILURES_MAX: i64 = 100;
 
-/// Time in which one of them is forgiven.
+/// The time after which one of those failures stops counting.
 const FORGIVEN_US: i64 = 15 * 60 * SECOND_US;
 
-/// Failures that are remembered, by name and address. More than that is an attack on many names; half of them are
-/// forgotten.
+/// The maximum number of failure records, by name and address. More than that indicates an attack on many names, and
+/// half of the records are then evicted.
 const FAILURES_KNOWN_MAX: usize = 10_000;
 
-/// Addresses that are remembered because somebody has signed in from them.
+/// The maximum number of trusted pairs of name and address.
 const FRIENDS_MAX: usize = 16_384;
 
-/// What is known about the failed logins of a name.
+/// A summary of the failed logins for a user name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LoginState {
-    /// From each address, since it signed in last.
+    /// The failures of each address since its last successful login, summed over all addresses.
     pub failed_attempts: u32,
-    /// When the last lock ends. Others may be able to sign in.
+    /// The time at which the last lockout expires. Other addresses may be able to sign in before then.
     pub locked_until: Option<Timestamp>,
 }
 
+/// The failed logins of one address for one name.
 #[derive(Clone, Copy)]
 struct Failures {
     count: u32,
@@ -55,16 +60,18 @@ struct Failures {
     locked_until: Timestamp,
 }
 
+/// The recorded failures, per address and per name.
 #[derive(Default)]
 struct Known {
     addresses: BTreeMap<(UserId, Network), Failures>,
-    /// When all failures with a name will be forgiven, one after the other.
+    /// A leaky bucket for each name: the time at which all of its failures will have stopped counting.
     names: BTreeMap<UserId, Timestamp>,
 }
 
+/// The lockout state of all user names.
 pub(super) struct Lockout {
     known: Mutex<Known>,
-    /// From where each name has signed in.
+    /// The trusted addresses, from which each name has signed in successfully.
     friends: Cache<(UserId, Network), ()>,
 }
 
@@ -76,7 +83,7 @@ impl Lockout {
         }
     }
 
-    /// Refuses while the address is locked out of the name.
+    /// Fails while the address is locked out of the name.
     pub(super) fn check(&self, id: &UserId, from: Network, now: Timestamp) -> Result<(), Error> {
         let key = (id.clone(), from);
         let is_friend = self.friends.contains_key(&key);
@@ -117,7 +124,7 @@ impl Lockout {
         let key = (id.clone(), from);
         let known = &mut *self.known.lock();
         if known.addresses.len() >= FAILURES_KNOWN_MAX && !known.addresses.contains_key(&key) {
-            // The oldest of those that are not locked, and of locked ones only those whose lock ends soonest.
+            // Evicts the oldest records without a lockout first, and then those whose lockout expires soonest.
             forget_half(&mut known.addresses, |failures| {
                 (failures.locked_until.max(now), failures.last)
             });
@@ -140,7 +147,7 @@ impl Lockout {
         }
     }
 
-    /// Forgets what the address did, and nothing of what others did.
+    /// Records a successful login. It clears the failures of this address, but not those of others.
     pub(super) fn succeed(&self, id: &UserId, from: Network) {
         let key = (id.clone(), from);
         {
@@ -156,7 +163,7 @@ impl Lockout {
         }
     }
 
-    /// The name has another password: nobody is locked out, and who knew the old one is a stranger.
+    /// Resets a name after a password change. All lockouts are lifted, and no address is trusted any longer.
     pub(super) fn forget(&self, id: &UserId) {
         {
             let known = &mut *self.known.lock();
@@ -177,7 +184,7 @@ impl Failures {
     }
 }
 
-/// Until fewer than the greatest number of failures are left to be forgiven.
+/// Returns the time at which a name's failures fall below `ACCOUNT_FAILURES_MAX`.
 fn strangers_locked_until(forgiven_at: &Timestamp) -> Timestamp {
     plus(*forgiven_at, -(ACCOUNT_FAILURES_MAX - 1) * FORGIVEN_US)
 }
@@ -186,7 +193,7 @@ fn plus(time: Timestamp, microseconds: i64) -> Timestamp {
     Timestamp(time.0.saturating_add(microseconds))
 }
 
-/// Forgets the lower half at once, so that the work is rare.
+/// Evicts the lower-ranked half of the entries in one go, so that evictions are rare.
 fn forget_half<K: Ord, V, R: Ord + Copy>(known: &mut BTreeMap<K, V>, rank: impl Fn(&V) -> R) {
     let mut ranks = known.values().map(&rank).collect::<Vec<_>>();
     ranks.sort_unstable();

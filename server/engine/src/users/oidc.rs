@@ -1,6 +1,6 @@
-//! Accounts of OIDC providers, which are found by issuer and subject and by nothing else.
+//! Accounts that are linked to an OIDC provider. They are looked up only by issuer and subject.
 //!
-//! Whether a token is the provider's is the server's to say.
+//! The server crate verifies the provider's tokens.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{ROOT, Users, require_active};
 use crate::error::Error;
 
 impl Users {
-    /// The account that has this subject of this issuer, also a deleted one.
+    /// Returns the account that is linked to this issuer and subject, even if it is deleted.
     pub fn of_subject(
         &self,
         issuer: &str,
@@ -30,7 +30,7 @@ impl Users {
         Ok(self.get(&id)?.filter(is_linked))
     }
 
-    /// From here on the account signs in as this identity and in no other way.
+    /// Links the account to an OIDC identity, which becomes its only sign-in method.
     pub(super) async fn link(
         &self,
         id: &UserId,
@@ -55,7 +55,7 @@ impl Users {
     }
 }
 
-/// How an account with this identity signs in. One that names no issuer belongs to no provider.
+/// Returns the authentication method for an identity. An identity without an issuer is linked to no provider.
 pub(super) fn authentication(identity: Option<String>) -> Result<Authentication, Error> {
     let fields = identity
         .as_deref()
@@ -79,8 +79,9 @@ fn text(field: &Json) -> Result<String, Error> {
         .ok_or(Error::InvalidIdentity)
 }
 
-/// A provider's tokens know no version of the account: a change that raises it ends them by their time. Those of a
-/// subject that is new to the account were never its own, and hold.
+/// Revokes the provider's earlier tokens when the account's version increases. Those tokens carry no account version,
+/// so they are revoked by their issue time. Tokens of a newly linked subject stay valid, because they never belonged to
+/// this account.
 pub(super) fn end_older_tokens(stored: &UserRecord, changed: &mut UserRecord) {
     if changed.version != stored.version
         && let Authentication::OAuth {

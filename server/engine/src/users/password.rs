@@ -1,4 +1,4 @@
-//! Passwords: which are acceptable, and Argon2id off the server's threads.
+//! Password rules, and Argon2id hashing on blocking threads.
 
 use std::sync::Arc;
 
@@ -16,16 +16,16 @@ use crate::error::Error;
 
 const CHARS_MIN: usize = 8;
 
-/// Longer ones add nothing but work.
+/// The maximum password length. Longer passwords only add work.
 const BYTES_MAX: usize = 1_024;
 
-/// Sign-ins that are remembered, for clients that send their password with every request.
+/// The number of cached successful verifications, for clients that send their password with every request.
 const REMEMBERED: usize = 4_096;
 
-/// Characters of a drawn password: about 5.9 bits each.
+/// The length of a generated password, at about 5.9 bits per character.
 const DRAWN_CHARS: usize = 24;
 
-/// The first entries of every published list, of at least eight characters.
+/// The passwords of at least eight characters that top every published list of common passwords.
 const COMMON: [&str; 16] = [
     "password",
     "12345678",
@@ -45,7 +45,7 @@ const COMMON: [&str; 16] = [
     "password1",
 ];
 
-/// Refuses passwords that are guessed at once.
+/// Rejects passwords that are trivial to guess.
 pub(super) fn check(id: &UserId, password: &str) -> Result<(), Error> {
     let lower = password.to_lowercase();
     let mut characters = password.chars();
@@ -66,15 +66,15 @@ pub(super) fn check(id: &UserId, password: &str) -> Result<(), Error> {
     Err(Error::WeakPassword { reason })
 }
 
-/// No account has such a password.
+/// Returns whether the password exceeds the maximum length, in which case no account can have it.
 pub(super) const fn is_too_long(password: &str) -> bool {
     password.len() > BYTES_MAX
 }
 
-/// A random password of letters and digits that are hard to confuse.
+/// Generates a random password from letters and digits that are hard to confuse.
 pub(super) fn draw() -> Result<String, Error> {
     const ALPHABET: &[u8] = b"ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz23456789";
-    // Bytes from here on would make the first letters likelier.
+    // Bytes at or above this value are discarded to avoid modulo bias.
     let fair = 256 - 256 % ALPHABET.len();
     let mut password = String::with_capacity(DRAWN_CHARS);
     while password.len() < DRAWN_CHARS {
@@ -93,14 +93,15 @@ pub(super) fn draw() -> Result<String, Error> {
     Ok(password)
 }
 
-/// Hashes and verifies.
+/// The password hasher and verifier.
 pub(super) struct Passwords {
     turns: Arc<Turns>,
-    /// Draws the digests below; new with each start.
+    /// The key of the digests in `verified`. It is generated at each start.
     key: [u8; 32],
-    /// For each name, a keyed digest of the hash and the password that matched it: a new password does not match.
+    /// For each name, a keyed digest of the stored hash and the password that matched it. A password change invalidates
+    /// the digest.
     verified: Cache<UserId, [u8; 32]>,
-    /// Hash of no password: an unknown name costs what a known one does.
+    /// A dummy hash that is verified for unknown names, so that they take as long as known ones.
     decoy: Arc<std::sync::OnceLock<String>>,
 }
 
@@ -116,12 +117,12 @@ impl Passwords {
         })
     }
 
-    /// The PHC string of a password.
+    /// Hashes a password and returns the PHC string.
     pub(super) async fn hash(&self, password: String) -> Result<String, Error> {
         self.run(None, move || hash(&password)).await?
     }
 
-    /// Whether the password belongs to the hash. Without a hash: no, after the same time.
+    /// Returns whether the password matches the hash. Without a hash, returns false after the same amount of time.
     pub(super) async fn verify(
         &self,
         id: &UserId,
@@ -156,8 +157,8 @@ impl Passwords {
         digest.finalize().into()
     }
 
-    /// Runs `work` on a blocking thread when it is its client's turn. The turn ends with the work, also if nobody waits
-    /// for it.
+    /// Waits for a hashing slot and runs `work` on a blocking thread. The slot is held until the work finishes, even if
+    /// the caller stops waiting.
     async fn run<T: Send + 'static>(
         &self,
         client: Option<Network>,
@@ -193,7 +194,7 @@ fn verify(
         if let Some(decoy) = decoy.get() {
             let _ = matches(decoy, password)?;
         } else {
-            // Making the decoy takes the time that checking it would have.
+            // Creating the dummy hash takes as long as verifying it would.
             let _ = decoy.set(hash("no account has this password")?);
         }
         return Ok(false);

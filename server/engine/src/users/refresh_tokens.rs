@@ -1,7 +1,8 @@
-//! Refresh tokens. A login begins a family; each refresh takes the family to its next generation, and whoever comes with
-//! an older generation holds a stolen or replayed token, so the whole family ends.
+//! Refresh token rotation with reuse detection.
 //!
-//! The token itself (family, generation, signature) is the server's.
+//! A login starts a token family, and each refresh advances the family to its next generation. A token of an older
+//! generation was stolen or replayed, so using one revokes the whole family. The server crate encodes and signs the
+//! token itself.
 
 use std::sync::Arc;
 
@@ -12,11 +13,11 @@ use crate::error::Error;
 use crate::propose::{done, unexpected};
 use crate::users::{Users, draw_hex};
 
-/// 128 bits: a family cannot be guessed.
+/// The length of a family id. With 128 bits, it cannot be guessed.
 const FAMILY_BYTES: usize = 16;
 
 impl Users {
-    /// Begins a family, at login.
+    /// Starts a token family at login.
     pub async fn start_refresh(
         &self,
         user: &UserRecord,
@@ -39,7 +40,7 @@ impl Users {
         Ok(family)
     }
 
-    /// Trades generation `from` of a family for the next one. A generation that was traded before ends the family.
+    /// Exchanges generation `from` of a family for the next one. Reusing a generation revokes the family.
     pub async fn rotate_refresh(
         &self,
         id: &str,
@@ -79,7 +80,7 @@ impl Users {
         ))
     }
 
-    /// Ends a family, at logout. Of an unknown one: nothing.
+    /// Revokes a family at logout. An unknown family is ignored.
     pub async fn revoke_refresh(&self, id: &str) -> Result<(), Error> {
         done(
             self.meta(MetaCommand::RevokeRefresh { id: id.to_owned() })

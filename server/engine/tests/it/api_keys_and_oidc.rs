@@ -1,4 +1,4 @@
-//! What is kept of API keys and of accounts of providers.
+//! Tests of how API keys and OIDC accounts are stored, limited and purged.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Apply against a naive map: random schedules of commits, each of several commands that fight for few keys.
+//! Model-based test of `apply` against a plain map. It runs random schedules of commits, each with several commands
+//! that contend for a few keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::support::{
 const SCHEDULES: u64 = 10_000;
 const KEYS: u64 = 4;
 
-/// One slice: key to version.
+/// The model of one slice: the live version of each key.
 type Naive = BTreeMap<i64, (SeqId, Row)>;
 
 #[derive(Clone, Default)]
@@ -27,7 +28,7 @@ struct Model {
 }
 
 impl Model {
-    /// The same rules as apply, on maps.
+    /// Applies a write to the maps, following the same rules as `apply`.
     fn apply(&mut self, command: &WriteCommand) -> Applied {
         let mut next = self.clone();
         let first = self.last.next(command.time.unix_ms());
@@ -70,7 +71,7 @@ impl Model {
     }
 }
 
-/// `Err(Some)` is a duplicate, `Err(None)` a stale version.
+/// Inserts into the model. `Err(Some)` means a duplicate key, and `Err(None)` a stale version.
 fn insert_naive(slice: &mut Naive, row: &Row, seq: SeqId) -> Result<(), Option<()>> {
     if slice.contains_key(&id(row)) {
         return Err(Some(()));
@@ -111,7 +112,7 @@ fn id(row: &Row) -> i64 {
     }
 }
 
-/// A version that may be live, stale or never have been.
+/// Picks a seq that may be live, stale or nonexistent.
 fn some_seq(random: &mut Random, slice: &Naive, key: i64, model: &Model) -> SeqId {
     match (slice.get(&key), random.below(5)) {
         (Some((seq, _)), 0..=3) => *seq,
@@ -179,7 +180,7 @@ fn i5_apply_does_what_a_naive_map_does() {
             let mut commands = Vec::new();
             let mut expected = Vec::new();
             for _ in 0..1 + random.below(4) {
-                // Clocks of several writers do not agree.
+                // The clocks of different writers disagree.
                 let time = seed + random.below(20);
                 let command = random_command(&mut random, &table, &scopes, &model, time);
                 expected.push(model.apply(&command));

@@ -1,4 +1,4 @@
-//! Segments under the engine: which commands are refused, what a crash leaves, and when files go.
+//! Tests of the cold tier: rejected segment commands, crash recovery and the deletion of files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,7 +28,7 @@ use crate::support::{
 
 const FOLDER: &str = "user/alice/default.t";
 
-/// `relaxed`, since files must not run ahead of a log that nobody else syncs.
+/// Opens an engine with `relaxed` durability, to check that files never get ahead of a log that nothing else fsyncs.
 fn open_with(
     data: &Path,
     keep_replaced_hours: u32,
@@ -80,7 +80,7 @@ async fn flush(engine: &Engine) {
     assert_eq!(job.status, JobStatus::Completed, "{job:?}");
 }
 
-/// Three cold rows; then one is deleted, one updated and one added.
+/// Flushes three rows, then deletes one, updates one and inserts one.
 async fn fill(engine: &Engine) {
     let table = create(engine, "t", TableKind::User).await;
     let first = written(
@@ -113,7 +113,7 @@ fn filled() -> [Row; 3] {
     [row(3, "a"), row(2, "b"), row(4, "b")]
 }
 
-/// The files of the storage, and its empty folders.
+/// Returns the files and empty directories of the storage.
 fn files(data: &Path) -> BTreeSet<String> {
     let mut find = std::process::Command::new("find");
     let found = find
@@ -145,7 +145,7 @@ async fn until(holds: impl Fn() -> bool) {
     }
 }
 
-/// Waits until the storage holds what the database lists, and nothing else.
+/// Waits until the storage contains exactly the files that the database lists.
 async fn until_in_order(engine: &Engine, data: &Path) {
     let slice = Slice::new(table(engine).def.number, &alice());
     until(|| {
@@ -208,7 +208,7 @@ fn i14_a_segment_or_a_write_that_does_not_fit_is_stale() {
     assert_eq!(play(), play(), "the same commands give the same bytes (I2)");
 }
 
-/// Writes one row and moves it into a segment in that folder.
+/// Writes one row and moves it into a segment in the given directory.
 fn flush_one_row(bench: &mut Bench, folder: &SliceFolder) {
     let rows = table_write(folder.table, &folder.scope, vec![insert(1, "a")]);
     let seq = written(&bench.write(write(at(1), vec![rows]))).first_seq;
@@ -235,8 +235,8 @@ fn i11_a_slice_keeps_its_folder_with_a_trailing_dot() {
     assert_eq!(choose(&bench).unwrap(), folder);
 }
 
-/// The cold thread reads a record, works on the files and then deletes the record. A request that arrives meanwhile is lost
-/// unless it has a key of its own.
+/// The cold tier thread reads a record, works on the files and then deletes the record. A request that arrives
+/// meanwhile is lost unless it has its own key.
 #[test]
 fn file_work_that_is_requested_again_gets_a_new_key() {
     let (mut bench, table) = Bench::with_table(TableKind::User);
@@ -253,7 +253,8 @@ fn file_work_that_is_requested_again_gets_a_new_key() {
     assert!(left.iter().any(|(left, _)| *left == work), "{left:?}");
 }
 
-/// Runs itself as a process that flushes twice and ends before its n-th change of a file, with n rising until it gets through.
+/// The test runs itself in a child process that flushes twice and is killed before its n-th file operation. It
+/// increases n until the child completes.
 #[tokio::test]
 async fn i14_a_crash_at_any_file_operation_loses_and_revives_nothing() {
     const NAME: &str = "cold_tier::i14_a_crash_at_any_file_operation_loses_and_revives_nothing";
@@ -315,7 +316,7 @@ async fn flush_until_crash(operations: i64) {
     let data = Path::new(".");
     let engine = open_with(data, 0, || {
         if LEFT.fetch_sub(1, Ordering::Relaxed) == 0 {
-            // SAFETY: the call ends this process, and does not return.
+            // SAFETY: the call kills this process and does not return.
             unsafe { libc::raise(libc::SIGKILL) };
         }
         Ok(())
@@ -376,7 +377,7 @@ async fn i4_a_snapshot_keeps_the_files_of_a_dropped_table() {
             .all(|file| file.starts_with(names::REPLACED))
     })
     .await;
-    // Its last pass would remove them.
+    // The last maintenance pass at shutdown would remove the files.
     engine.close();
     let seq = reader.seq_of(&row_key(3)).unwrap().unwrap();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! A commit that fails: nothing more is accepted, and what was answered before is there (I12).
+//! Tests that a failed commit stops all further writes and loses no acknowledged write (I12).
 
 use std::path::Path;
 use std::process::Command;
@@ -9,7 +9,7 @@ use kalam_store::{Store, StoreOptions};
 
 use crate::support::{alice, create, insert, rows, table_write, write, written};
 
-/// Tells the test that it runs as its own child, and where the data is.
+/// The environment variable that marks the child process and names its data directory.
 const CHILD_DIR: &str = "KALAM_TEST_FAILURE_DIR";
 
 const ROW_BYTES: usize = 10_000;
@@ -26,7 +26,8 @@ fn open(dir: &Path) -> std::sync::Arc<Engine> {
     .unwrap()
 }
 
-/// Limits the size of files, so that the log cannot grow: the limit holds for a whole process.
+/// Limits the file size so that the log cannot grow. The limit applies to the whole process, which is why the test uses
+/// a child.
 fn limit_file_size(bytes: u64) {
     let limit = libc::rlimit {
         rlim_cur: bytes,
@@ -39,7 +40,7 @@ fn limit_file_size(bytes: u64) {
     }
 }
 
-/// Writes until a commit fails; prints how many were answered with success.
+/// Writes until a commit fails, and prints the number of acknowledged writes.
 async fn child(dir: &Path) {
     let engine = open(dir);
     let table = create(&engine, "t", TableKind::User).await;
@@ -104,7 +105,7 @@ async fn i12_after_a_failed_commit_nothing_is_accepted_and_nothing_answered_is_l
     let engine = open(dir.path());
     let table = engine.catalog().tables().next().cloned().unwrap();
     let found = rows(engine.store(), &table, &alice()).len();
-    // The one whose commit failed may or may not be there.
+    // The write whose commit failed may or may not be present.
     assert!(
         found == accepted || found == accepted + 1,
         "{found} rows, {accepted} were accepted"

@@ -1,4 +1,4 @@
-//! What is on disk when the process dies, or the power does.
+//! Tests of the state on disk after a process crash or a power failure.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn open(dir: &Path, durability: Durability) -> std::sync::Arc<Engine> {
     .unwrap()
 }
 
-/// A copy of the files as they are at this moment, as a dead process leaves them.
+/// Copies the files of a running database, as a crashed process would leave them.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -63,7 +63,7 @@ async fn i12_what_was_answered_is_there_after_the_process_died() {
     }
 }
 
-/// What a relaxed run loses with the machine, subscribers may have seen.
+/// Subscribers may have seen the commits that `relaxed` durability loses in a power failure.
 #[tokio::test]
 async fn i6_the_resume_floor_rises_after_an_unclean_relaxed_run() {
     let relaxed = Durability::Relaxed { window_ms: 60_000 };
@@ -93,7 +93,7 @@ async fn i6_the_resume_floor_rises_after_an_unclean_relaxed_run() {
     assert_eq!(floor(&open(&live, relaxed)), SeqId::ZERO, "an end in order");
 }
 
-/// What was acknowledged after a sync is there: whoever saw it goes on.
+/// Every fsynced write survives, so clients that saw it can resume.
 #[tokio::test]
 async fn i6_the_resume_floor_stays_after_an_unclean_run_that_synced() {
     let dir = tempfile::tempdir().unwrap();
@@ -106,7 +106,7 @@ async fn i6_the_resume_floor_stays_after_an_unclean_run_that_synced() {
     assert_eq!(floor(&open(&dead, Durability::Sync)), SeqId::ZERO);
 }
 
-/// Rows of STREAM tables are not synced: the run says so before anybody sees the first.
+/// STREAM rows are not fsynced, so a marker is written before any subscriber sees the first one.
 #[tokio::test]
 async fn i6_the_floors_of_streams_rise_after_an_unclean_run_that_synced() {
     let dir = tempfile::tempdir().unwrap();
@@ -143,7 +143,7 @@ fn table_floor(engine: &Engine, table: &Table) -> SeqId {
         .tombstones
 }
 
-/// The clock may have gone back since.
+/// The clock may have been set back across the restart.
 #[tokio::test]
 async fn ids_of_a_restart_come_after_those_of_the_rows_that_are_there() {
     let store = Store::open_in_memory().unwrap();
@@ -157,7 +157,7 @@ async fn ids_of_a_restart_come_after_those_of_the_rows_that_are_there() {
     assert!(engine.snowflakes().next(Timestamp::now()) > before);
 }
 
-/// A machine without a clock of its own begins in the past, also after a power cut.
+/// A machine without a hardware clock starts in the past, even after a power failure.
 #[tokio::test]
 async fn i6_lost_numbers_are_not_given_out_again_after_the_clock_has_gone_back() {
     let store = Store::open_in_memory().unwrap();
@@ -167,7 +167,7 @@ async fn i6_lost_numbers_are_not_given_out_again_after_the_clock_has_gone_back()
     meta::AT_RISK.put(&mut batch, &meta::Whole, &meta::AtRisk::Everything);
     batch.commit(Sync::No).unwrap();
     let engine = Engine::open(store, EngineOptions::default()).unwrap();
-    // Seen by subscribers within the longest window of `relaxed`.
+    // Subscribers may have seen this seq within the longest `relaxed` window.
     let lost = SeqId::at_time(last_ms + 60_000);
     assert!(floor(&engine) > lost, "{}", floor(&engine));
     let table = create(&engine, "t", TableKind::User).await;
@@ -229,12 +229,13 @@ async fn i3_a_cut_log_gives_the_state_after_a_whole_number_of_commands() {
             .open(log_of(&dead))
             .unwrap();
         log.set_len(random.below(log_bytes)).unwrap();
-        // The machine may have died at any point of the log, also before its first fsync was noted.
+        // The power may have failed at any point in the log, even before the first fsync was recorded.
         fs::remove_file(dead.join("SYNCED")).unwrap();
         let store = Store::open(&dead, &StoreOptions::default()).unwrap();
         let found = dump(&store);
         let state = states.iter().position(|state| *state == found);
-        // Cut within the engine's start: nothing but the format, the mark of a relaxed run, and where its seqs begin.
+        // Truncated during startup: only the format, the marker of `relaxed` durability and the first seq can be
+        // present.
         let empty = found.lines().count() <= 4;
         assert!(
             state.is_some() || empty,
@@ -259,7 +260,7 @@ fn audit_record() -> kalam_model::AuditRecord {
     }
 }
 
-/// A sync that fails poisons the engine; one that never comes leaves the loss window open.
+/// A failed fsync stops the engine, and a missing one would leave the loss window open.
 #[tokio::test]
 async fn i12_relaxed_syncs_behind_the_writes() {
     let dir = tempfile::tempdir().unwrap();
@@ -274,7 +275,7 @@ async fn i12_relaxed_syncs_behind_the_writes() {
     assert!(matches!(refused, Error::ShuttingDown), "{refused:?}");
 }
 
-/// Rows that were synced behind the writes are missed as others are.
+/// After a clean shutdown, rows that were fsynced in the background count as durable, so their loss is detected.
 #[tokio::test]
 async fn i12_a_relaxed_run_that_ended_in_order_has_nothing_at_risk() {
     let dir = tempfile::tempdir().unwrap();
@@ -299,9 +300,9 @@ async fn i12_a_relaxed_run_that_ended_in_order_has_nothing_at_risk() {
     assert!(is_missed, "{error:?}");
 }
 
-/// Of each commit in a short log, whether it was synced: it begins with a mark then.
+/// Returns whether each commit in a short log was fsynced. A synced commit starts with a marker.
 fn synced(dir: &Path) -> Vec<bool> {
-    // Checksum, length and type of the record; sequence number and count of the commit.
+    // A record header has a checksum, length and type. A commit header has a sequence number and count.
     const RECORD_HEADER: usize = 4 + 2 + 1;
     const COMMIT_HEADER: usize = 8 + 4;
     const MARK: u8 = 3;
@@ -315,7 +316,8 @@ fn synced(dir: &Path) -> Vec<bool> {
     found
 }
 
-/// A power cut may leave holes where nothing was synced. Before the run has said so, they would count as damage.
+/// A power failure can leave holes in the unsynced part of the log. Until the marker is written, they would count as
+/// corruption.
 #[tokio::test]
 async fn i12_removals_are_synced_unless_rows_of_streams_are_at_risk() {
     let dir = tempfile::tempdir().unwrap();
@@ -334,7 +336,7 @@ async fn i12_removals_are_synced_unless_rows_of_streams_are_at_risk() {
     for _ in 0..2 {
         let applied = engine.propose(GroupId::LOCAL, expire.clone()).await;
         applied.unwrap();
-        // The first is that of the start.
+        // The first commit is from startup.
         assert_eq!(
             synced(dir.path()),
             [true, true],

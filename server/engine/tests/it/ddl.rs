@@ -1,4 +1,5 @@
-//! Namespaces, tables and views, and what a crash between the two steps of a definition leaves.
+//! Tests of namespace, table and view DDL, including recovery from a crash between the meta group's step and the data
+//! group's.
 
 use kalam_engine::Error;
 use kalam_model::{
@@ -182,7 +183,7 @@ async fn an_altered_table_reads_old_rows_and_checks_new_ones() {
 async fn a_dropped_table_leaves_nothing_but_its_number() {
     let store = Store::open_in_memory().unwrap();
     let engine = engine_on(store.clone());
-    // Counters, and the mark of a run with rows of streams.
+    // The counters, and the marker for unsynced STREAM rows.
     const OF_THE_RUN: [&str; 3] = ["meta 0a", "meta 0c", "meta 0d"];
     let without_counters = |store: &Store| {
         let changing = |line: &&str| !OF_THE_RUN.iter().any(|space| line.starts_with(space));
@@ -210,7 +211,7 @@ async fn a_dropped_table_leaves_nothing_but_its_number() {
     }
 }
 
-/// The meta group has the definition, the data group does not yet.
+/// The meta group has the definition, but the data group does not have it yet.
 #[tokio::test]
 async fn i3_a_crash_between_the_steps_of_create_and_alter_is_made_good_at_open() {
     let mut bench = Bench::new();

@@ -1,4 +1,5 @@
-//! Replaying a log gives the same bytes (I2), whatever shares a commit, and a rejected command leaves none (I3).
+//! Tests that replaying a log produces the same bytes regardless of how commands are batched (I2), and that a rejected
+//! command writes nothing (I3).
 
 use kalam_model::{
     Applied, AuditRecord, Authentication, Command, MetaCommand, Namespace, RefreshFamily,
@@ -12,7 +13,7 @@ use crate::support::{
     update, user, write,
 };
 
-/// A log of everything there is, with its own memory of what tables and rows may exist.
+/// A generator of random commands of all types. It tracks the tables and rows that may exist.
 struct Log {
     random: Random,
     commands: Vec<Command>,
@@ -28,7 +29,7 @@ impl Log {
             tables: Vec::new(),
             seqs: Vec::new(),
         };
-        // A bench of its own gives the numbers and seqs that later commands refer to.
+        // A separate database provides the table numbers and seqs that later commands refer to.
         let mut bench = Bench::new();
         let at = at(0);
         log.push(
@@ -271,7 +272,7 @@ impl Log {
     }
 }
 
-/// Applies the log to an empty database, up to `together` commands in a commit.
+/// Applies the log to an empty database, with up to `together` commands per commit.
 fn replayed(log: &[Command], together: usize) -> (Store, Vec<Applied>) {
     let mut bench = Bench::new();
     let mut applied = Vec::new();

@@ -1,8 +1,9 @@
-//! A client's [`Session`](kalam_link_core::session::Session) and the server's
-//! [`Conn`](kalam_engine::live::Conn), joined in memory on a virtual clock: writes, cuts, delays, slow readers, ALTER and
-//! restarts in random order. Whenever everything has arrived, each live query shows what the query gives.
+//! Deterministic simulation of live queries. A client [`Session`](kalam_link_core::session::Session) and the server's
+//! [`Conn`](kalam_engine::live::Conn) are connected in memory on a virtual clock. Writes, disconnects, delays, slow
+//! readers, ALTER and restarts occur in random order. Whenever all messages have arrived, each live query must show the
+//! result of its query.
 //!
-//! `KALAMDB_LONG_TESTS=1` runs ten times as many schedules, or more.
+//! `KALAMDB_LONG_TESTS=1` runs at least ten times as many schedules.
 
 mod observer;
 mod queries;
@@ -16,10 +17,10 @@ use simulated_server::{Bug, Tiers};
 const SCHEDULES: u64 = 10_000;
 const SCHEDULES_LONG: u64 = 100_000;
 
-/// Schedules that a planted bug gets to be found in.
+/// The number of schedules within which an injected bug must be detected.
 const SCHEDULES_PER_BUG: u64 = 1_000;
 
-/// Schedules in which rows go into segments too.
+/// The number of schedules that also flush rows into segments.
 const COLD_SCHEDULES: u64 = 600;
 const COLD_SCHEDULES_LONG: u64 = 10_000;
 
@@ -27,7 +28,7 @@ fn schedules(short: u64, long: u64) -> u64 {
     std::env::var_os("KALAMDB_LONG_TESTS").map_or(short, |_| long)
 }
 
-/// Each test is a part of the schedules, so that they run beside each other.
+/// Runs one share of the schedules, so that several tests can run them in parallel.
 fn check(part: u64, parts: u64) {
     let share = schedules(SCHEDULES, SCHEDULES_LONG) / parts;
     check_worlds(&mut Worlds::new(part * share, None, Tiers::Hot), share);

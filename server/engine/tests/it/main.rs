@@ -1,4 +1,4 @@
-//! The engine on RocksDB: determinism, crashes, durability, definitions, accounts and live queries.
+//! Integration tests of the engine on RocksDB: determinism, crash recovery, durability, DDL, accounts and live queries.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests are tests
 

@@ -1,4 +1,4 @@
-//! What the tests share: small tables, rows, commands, and the whole database as text.
+//! Shared test helpers: small tables, rows, commands and a text dump of the database.
 
 use std::fmt::Write as _;
 use std::ops::ControlFlow;
@@ -30,7 +30,7 @@ pub fn alice() -> Scope {
     Scope::User(user("alice"))
 }
 
-/// `id BIGINT PRIMARY KEY, body TEXT` in the default namespace.
+/// Returns the table `(id BIGINT PRIMARY KEY, body TEXT)` in the default namespace.
 pub fn table_def(name: &str, kind: TableKind) -> TableDef {
     let column = |id, name: &str, data_type, nullable| ColumnDef {
         id: ColumnId(id),
@@ -66,7 +66,7 @@ pub fn table_def(name: &str, kind: TableKind) -> TableDef {
     }
 }
 
-/// The next version, with one more column.
+/// Returns the next version of a table, with one more column.
 pub fn altered(def: &TableDef, column: &str) -> TableDef {
     let mut def = def.clone();
     let id = def.next_column;
@@ -85,7 +85,7 @@ pub fn altered(def: &TableDef, column: &str) -> TableDef {
     def
 }
 
-/// Gives an empty table indexes of the columns with these ids, in its data group.
+/// Returns a data group command that gives an empty table indexes on the columns with these ids.
 pub fn ready_indexes(table: TableNumber, columns: &[&[u32]]) -> Command {
     let index = |(number, ids): (u32, &&[u32])| IndexDef {
         number: IndexNumber(number),
@@ -155,7 +155,7 @@ pub fn write(time: Timestamp, writes: Vec<TableWrite>) -> WriteCommand {
     }
 }
 
-/// An engine in memory.
+/// Opens an in-memory engine.
 pub fn engine() -> Arc<Engine> {
     engine_on(Store::open_in_memory().unwrap())
 }
@@ -168,7 +168,7 @@ pub async fn create(engine: &Engine, name: &str, kind: TableKind) -> Arc<Table> 
     engine.create_table(table_def(name, kind)).await.unwrap()
 }
 
-/// One write to alice's slice of a table.
+/// Writes to alice's slice of a table.
 pub async fn write_rows(engine: &Engine, table: &Table, mutations: Vec<Mutation>) -> Applied {
     let scope = if table.def.has_one_scope() {
         Scope::Shared
@@ -190,12 +190,12 @@ pub fn written(applied: &Applied) -> WriteOutcome {
     }
 }
 
-/// The rows of a slice, in commit order.
+/// Returns the rows of a slice, in commit order.
 pub fn rows(store: &Store, table: &Table, scope: &Scope) -> Vec<(SeqId, Row)> {
     rows_at(store, table, scope, Timestamp::now())
 }
 
-/// The same at another time.
+/// Returns the rows of a slice that are visible at `now`.
 pub fn rows_at(store: &Store, table: &Table, scope: &Scope, now: Timestamp) -> Vec<(SeqId, Row)> {
     let reader = SliceReader::new(
         &store.snapshot(),
@@ -207,7 +207,7 @@ pub fn rows_at(store: &Store, table: &Table, scope: &Scope, now: Timestamp) -> V
     std::iter::from_fn(|| wait(rows.next()).unwrap()).collect()
 }
 
-/// Stores the file of a segment, from the snapshot of its beginning, and gives the command that adds it.
+/// Writes a segment's file from the snapshot at its start, and returns the command that adds it.
 pub fn add_segment(snapshot: &Snapshot, begun: Begun) -> Command {
     let layouts = cold::layouts(snapshot, begun.folder.table)
         .unwrap()
@@ -222,7 +222,7 @@ pub fn add_segment(snapshot: &Snapshot, begun: Begun) -> Command {
     Command::AddSegment { begun, segment }
 }
 
-/// Everything that is stored, as text.
+/// Returns the entire database as text.
 pub fn dump(store: &Store) -> String {
     let snapshot = store.snapshot();
     let mut text = String::new();
@@ -241,7 +241,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// An applier without threads: the test decides what goes into one commit.
+/// An applier without threads, so that the test decides which commands share a commit.
 pub struct Bench {
     pub store: Store,
     pub applier: Applier,
@@ -257,7 +257,7 @@ impl Bench {
         Self { store, applier }
     }
 
-    /// With the default namespace and one table of a kind, known to both groups.
+    /// Creates the default namespace and one table of the given type in both groups.
     pub fn with_table(kind: TableKind) -> (Self, Arc<Table>) {
         let mut bench = Self::new();
         bench.commit([Command::Meta(MetaCommand::CreateNamespace {
@@ -277,7 +277,7 @@ impl Bench {
         Arc::clone(self.applier.catalog().table_by_number(def.number).unwrap())
     }
 
-    /// All commands in one commit.
+    /// Applies all commands in one commit.
     pub fn commit(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Applied> {
         let mut batch = self.store.batch();
         let applied = commands
@@ -294,11 +294,11 @@ impl Bench {
     }
 }
 
-/// Numbers from a seed.
+/// A seeded pseudorandom number generator.
 pub struct Random(pub u64);
 
 impl Random {
-    /// SplitMix64.
+    /// Returns the next number, using SplitMix64.
     pub fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

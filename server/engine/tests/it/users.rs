@@ -1,4 +1,4 @@
-//! Accounts and refresh families, through the running engine.
+//! Tests of user accounts and refresh token families on a running engine.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ async fn sign_in(engine: &Engine, name: &str, password: &str) -> Result<Role, Er
     sign_in_from(engine, 1, name, password, at(0)).await
 }
 
-/// From an address of its own for each number.
+/// Signs in from an IP address that is distinct for each `number`.
 async fn sign_in_from(
     engine: &Engine,
     number: u8,

@@ -1,4 +1,4 @@
-//! Sequence numbers, conditional writes, repeated requests and commits that many share, through the running engine.
+//! Tests of sequence numbers, conditional writes, idempotent requests and group commit on a running engine.
 
 use std::sync::Arc;
 
@@ -60,7 +60,7 @@ async fn i1_seqs_never_go_back_after_a_restart() {
     assert_eq!(put(&engine, 2).await.first_seq.0, before.last_seq.0 + 1);
 }
 
-/// Each time a row with an id of its own, as `DEFAULT SNOWFLAKE_ID()` writes them.
+/// Each start writes a row with a new id, as `DEFAULT SNOWFLAKE_ID()` does.
 #[tokio::test]
 async fn ids_stay_unique_through_restarts_with_the_clock_behind() {
     let store = Store::open_in_memory().unwrap();
@@ -98,7 +98,7 @@ async fn the_snowflake_watermark_is_not_written_once_writes_are_rejected() {
     );
 }
 
-/// Anybody may draw as many ids as a query can.
+/// Any user can generate ids fast enough to run ahead of the clock.
 #[tokio::test]
 async fn ids_that_run_ahead_leave_the_time_of_changes_alone() {
     let engine = engine();
@@ -236,7 +236,7 @@ fn i6_the_floor_of_purged_tombstones_never_sinks() {
     };
     assert_eq!(floor_after(&mut bench, &table, 1, 100), SeqId(100));
     assert_eq!(floor_after(&mut bench, &table, 2, 50), SeqId(100));
-    // Whoever missed the delete of an event sees it expire.
+    // A client that missed the delete of a STREAM row sees the row expire.
     assert_eq!(floor_after(&mut bench, &events, 1, 100), SeqId::ZERO);
 }
 
@@ -345,7 +345,7 @@ async fn i12_commits_that_many_share_answer_everybody() {
         tasks.spawn(async move {
             let mut wins = 0;
             for turn in 0..100 {
-                // Half of the keys are fought for by two writers.
+                // Two writers contend for half of the keys.
                 let id =
                     (writer / 2) * 1_000 + turn * 2 + if turn % 2 == 0 { writer % 2 } else { 0 };
                 match write_rows(&engine, &table, vec![insert(id, "x")]).await {
@@ -371,7 +371,7 @@ async fn i12_a_write_goes_on_when_nobody_waits_for_it() {
     let part = table_write(table.def.number, &alice(), vec![insert(1, "a")]);
     let proposal = engine.write(write(Timestamp::now(), vec![part]));
     let _ = tokio::time::timeout(std::time::Duration::ZERO, proposal).await;
-    // Whatever is ordered after it sees it.
+    // Every later command sees the write.
     let applied = write_rows(&engine, &table, vec![insert(1, "b")]).await;
     assert!(matches!(
         applied,
@@ -524,7 +524,8 @@ fn i12_only_what_expires_by_itself_goes_without_an_fsync() {
     assert!(needs_sync(Command::Meta(setting)));
 }
 
-/// The writer never waits for tasks that wait for room in its queue: the runtime may be the one that closes it.
+/// The writer thread never waits for tasks that wait for space in its queue, because their runtime may be the one that
+/// is closing it.
 #[tokio::test]
 async fn closing_does_not_wait_for_writers_that_wait() {
     let engine = engine();

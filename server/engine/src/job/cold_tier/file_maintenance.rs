@@ -1,5 +1,7 @@
-//! Works off what commands have left to do to files, and removes replaced files when their time is over. A record goes after
-//! its work, so a crash or a failed storage only delays it.
+//! Brings the files in storages in line with the database. It processes the file work that commands have recorded, such
+//! as rewriting manifests, and deletes replaced segment files after their retention period.
+//!
+//! A record is deleted only after its work is done, so a crash or a storage failure only delays the work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -17,32 +19,33 @@ use super::purged_user_files;
 use crate::apply::SliceName;
 use crate::error::Error;
 
-/// Folders or files that are worked on at the same time.
+/// The number of directories or files that are processed concurrently.
 const AT_ONCE: usize = 32;
 
-/// How long one step goes on with the slices of a dropped table.
+/// The time that one step may spend clearing the slices of a dropped table.
 const CLEARING_TIME: Duration = Duration::from_secs(1);
 
-/// Whether a pass leaves buckets to a later one, since each request to them is paid for.
+/// Whether a pass includes buckets or leaves them to a later pass, because each bucket request costs money.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Buckets {
     Included,
     LeftOut,
 }
 
-/// Once through all that is to do, in small steps.
+/// One incremental pass over all pending file work.
 pub(super) struct Pass {
     buckets: Buckets,
-    /// Files that were replaced until then are removed.
+    /// The cutoff time. Files that were replaced at or before it are deleted.
     kept_after: Timestamp,
     stage: Stage,
     cursor: Vec<u8>,
-    /// The first storage that failed.
+    /// The first storage error.
     failure: Option<Error>,
-    /// Whether a file was due, but somebody may still read it.
+    /// Whether a file that was due for deletion was kept because a snapshot may still read it.
     pub has_met_readers: bool,
 }
 
+/// The phase of a pass: first the recorded work, then the deletion of replaced files.
 #[derive(PartialEq, Eq)]
 enum Stage {
     Asked,
@@ -66,7 +69,7 @@ impl Pass {
         self.stage == Stage::Done
     }
 
-    /// Gives the slices whose folders it has put in order.
+    /// Runs one step of the pass. Returns the slices whose directories it has reconciled.
     pub fn step(&mut self, tools: &mut Tools, keep_ms: u64) -> Result<Vec<SliceName>, Error> {
         if self.stage == Stage::Replaced {
             self.remove_replaced(tools)?;
@@ -90,7 +93,7 @@ impl Pass {
                     );
                     continue;
                 }
-                // Each page leaves work on folders, and that brings the next pass.
+                // Each page records more directory work, which triggers the next pass.
                 FileWork::DroppedTable(table) if !clear_some(tools, *table)? => continue,
                 FileWork::DroppedTable(_) => {}
                 FileWork::AlteredTable(table) => ask_for_one_manifest(tools, *table, asked.1)?,
@@ -115,7 +118,8 @@ impl Pass {
         Ok(slices.into_iter().collect())
     }
 
-    /// Returns false if a directory of the purged user is left to a later pass.
+    /// Expires the replaced files in a purged user's directories. Returns false if a directory is left for a later
+    /// pass.
     fn expire_listed(
         &mut self,
         tools: &Tools,
@@ -169,8 +173,8 @@ impl Pass {
     }
 }
 
-/// Puts all folders of these slices in order, also those that nobody asked for: after a backup was restored, no record says
-/// what has changed in them. Says where it failed.
+/// Reconciles all directories of these slices, including those without recorded work: after a backup is restored, no
+/// record says what has changed in them. Returns the failures by slice.
 pub(super) fn of_slices(
     tools: &mut Tools,
     slices: &BTreeSet<SliceName>,
@@ -203,7 +207,8 @@ fn folder_of((work, _): &(FileWork, SeqId)) -> Option<&SliceFolder> {
     }
 }
 
-/// Says where it failed. A folder that its slice has given up may be another's by now, and is left alone.
+/// Reconciles each directory with the database, and returns the failures. A directory that its slice no longer owns is
+/// skipped, because it may belong to another slice by now.
 pub(super) fn put_in_order<'a>(
     tools: &mut Tools,
     all: &'a [SliceFolder],
@@ -233,7 +238,7 @@ pub(super) fn put_in_order<'a>(
     Ok(failures)
 }
 
-/// Removes replaced files with their records. Gives the first failure of a storage.
+/// Deletes replaced files and their records. Returns the first storage error.
 pub(super) fn remove_files(tools: &mut Tools, files: &[Replaced]) -> Result<Option<Error>, Error> {
     let mut failure = None;
     for some in files.chunks(AT_ONCE) {
@@ -266,10 +271,10 @@ pub(super) fn replaced_files(
     Ok(found)
 }
 
-/// Clears some folders of dropped tables; true if there were none. Jobs wait for that, so that an export holds no dropped
-/// table, and a new table of the same name gets the same folders.
+/// Clears some directories of dropped tables. Returns true if there were none. Jobs wait for this, so that an export
+/// contains no dropped table and a new table with the same name gets the same directories.
 pub(super) fn clear_dropped_tables(tools: &mut Tools) -> Result<bool, Error> {
-    // They sort before all other work.
+    // Dropped tables sort before all other work.
     let first = FILE_WORK.page(&tools.store.snapshot(), None, 1)?;
     let [(FileWork::DroppedTable(table), _)] = first[..] else {
         return Ok(true);
@@ -280,8 +285,8 @@ pub(super) fn clear_dropped_tables(tools: &mut Tools) -> Result<bool, Error> {
     Ok(false)
 }
 
-/// Forgets the segments of some slices of a dropped table, and empties their folders; true if none were left. A folder whose
-/// storage fails keeps its record, for a later pass.
+/// Removes the segments of some slices of a dropped table, and empties their directories. Returns true if none were
+/// left. A directory whose storage fails keeps its record for a later pass.
 fn clear_some(tools: &mut Tools, table: TableNumber) -> Result<bool, Error> {
     let (mut census, began) = (Census::new(table, Having::Segments), Instant::now());
     loop {
@@ -301,7 +306,8 @@ fn clear_some(tools: &mut Tools, table: TableNumber) -> Result<bool, Error> {
     }
 }
 
-/// Recovery takes the newest definition that any manifest has, so one is enough, also for a million users.
+/// Requests a manifest rewrite for one slice of an altered table. Recovery uses the newest definition in any manifest,
+/// so one is enough even with a million users.
 fn ask_for_one_manifest(tools: &Tools, table: TableNumber, position: SeqId) -> Result<(), Error> {
     let snapshot = tools.store.snapshot();
     let Some(found) = Census::new(table, Having::Segments)

@@ -1,7 +1,7 @@
-//! Which slices their table's FLUSH_POLICY makes due.
+//! Decides which slices are due for an automatic flush under their table's `FLUSH_POLICY`.
 //!
-//! Commits say which slices grew. What they cannot say, after a start or a new policy, one sweep over the table finds. An
-//! idle user with few rows has no entry here, no timer and no file.
+//! Commits report which slices grew. After a restart or a policy change, one sweep over the table finds the others. An
+//! idle user with few rows needs no entry here, no timer and no file.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -15,13 +15,15 @@ use crate::apply::SliceName;
 use crate::catalog::Catalog;
 use crate::node_state::SLICES_MAX;
 
-/// Age alone moves no smaller slice of a user: it takes less disk in RocksDB than as a folder with two files.
+/// The minimum number of rows for which age alone flushes a user's slice. A smaller slice takes less disk space in
+/// RocksDB than as a directory with two files.
 const AGED_ROWS_MIN: u64 = 1_000;
 
-/// Fewer rows are counted anew when their slice grows, instead of being remembered.
+/// The minimum row count that is cached. Smaller slices are counted again when they grow.
 const REMEMBERED_ROWS_MIN: u64 = 32;
 
-/// When a slice with these hot rows is due, in milliseconds since 1970; `None` if only more rows can make it so.
+/// Returns when a slice with these hot rows is due, in Unix milliseconds. Returns `None` if only more rows can make it
+/// due.
 fn due_ms(policy: FlushPolicy, scope: &Scope, rows: u64, oldest: SeqId) -> Option<u64> {
     if policy.rows.is_some_and(|wanted| rows >= wanted) {
         return Some(0);
@@ -36,31 +38,32 @@ fn due_ms(policy: FlushPolicy, scope: &Scope, rows: u64, oldest: SeqId) -> Optio
     )
 }
 
-/// Counting further changes nothing about when a slice is due.
+/// Returns the row count above which further rows do not change when a slice is due.
 fn rows_that_matter(policy: FlushPolicy) -> u64 {
     policy.rows.unwrap_or(0).max(AGED_ROWS_MIN)
 }
 
-/// The hot rows of a slice: no more than these, and none older.
+/// Bounds on a slice's hot rows: there are at most `rows`, and none is older than `oldest`.
 #[derive(Clone, Copy)]
 struct Known {
     rows: u64,
     oldest: SeqId,
 }
 
+/// The schedule of automatic flushes.
 #[derive(Default)]
 pub(super) struct Due {
     policies: BTreeMap<TableNumber, FlushPolicy>,
     known: HashMap<SliceName, Known>,
-    /// When to look at a slice again, in milliseconds since 1970. Never later than it is due.
+    /// The time at which to check each slice again, in Unix milliseconds. It is never later than the slice is due.
     timers: BTreeSet<(u64, SliceName)>,
-    /// Tables with slices that are or will be due and have no timer, and when to sweep them.
+    /// The time at which to sweep each table that has slices which are or will be due but have no timer.
     later_sweeps: BTreeMap<TableNumber, u64>,
     sweeps: VecDeque<Census>,
 }
 
 impl Due {
-    /// Sweeps each table whose policy is new.
+    /// Loads the flush policies from the catalog, and sweeps each table whose policy changed.
     pub fn follow(&mut self, catalog: &Catalog) {
         let policies = catalog
             .tables()
@@ -73,7 +76,8 @@ impl Due {
         }
     }
 
-    /// One that is under way has missed what this one is for.
+    /// Queues a sweep of the table. A sweep in progress does not count, because it may have passed the slices of
+    /// interest.
     pub fn sweep(&mut self, table: TableNumber) {
         self.known.retain(|slice, _| slice.0 != table);
         let is_waiting = self
@@ -95,7 +99,7 @@ impl Due {
         !self.sweeps.is_empty()
     }
 
-    /// Sets the timers of the next slices of a sweep.
+    /// Sets the timers for the next page of slices in the current sweep.
     pub fn sweep_on(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         let Some(sweep) = self.sweeps.front_mut() else {
             return Ok(());
@@ -135,7 +139,7 @@ impl Due {
         }
     }
 
-    /// Frees the memory of slices that may have gone idle.
+    /// Clears the cached row counts, to free the memory of slices that have become idle.
     pub fn forget_counts(&mut self) {
         self.known = HashMap::new();
     }
@@ -149,7 +153,7 @@ impl Due {
             .min()
     }
 
-    /// A slice that may be due.
+    /// Returns the next slice whose timer has fired. It is not necessarily due.
     pub fn take_candidate(&mut self, now: Timestamp) -> Option<SliceName> {
         for (table, _) in Vec::from_iter(
             self.later_sweeps
@@ -163,7 +167,8 @@ impl Due {
         self.timers.pop_first().map(|(_, slice)| slice)
     }
 
-    /// Up to which seq the slice's rows leave, if it is due: all but the newest tenth, so that the newest page stays hot.
+    /// Returns the seq up to which a slice must be flushed, if it is due. The newest tenth of its rows stays, so that
+    /// the most recent page is still in the hot tier.
     pub fn judge(
         &mut self,
         snapshot: &Snapshot,
@@ -193,7 +198,7 @@ impl Due {
             self.remember(name, known);
             return Ok(None);
         }
-        // In a SHARED table, old rows among the newest tenth would make it due again at once.
+        // In a SHARED table, old rows among the newest tenth would immediately make the slice due again.
         let seconds = policy.interval_s.filter(|_| name.1 == Scope::Shared);
         let aged = seconds.map(|seconds| {
             SeqId::at_time(now.unix_ms().saturating_sub(seconds.saturating_mul(1_000)) + 1)
@@ -223,7 +228,7 @@ impl Due {
         }
     }
 
-    /// Of too many timers the latest gives way to a sweep.
+    /// Sets a timer. If there are too many timers, the latest one is replaced by a sweep of its table.
     fn look_at(&mut self, at_ms: u64, slice: SliceName) {
         self.timers.insert((at_ms, slice));
         if self.timers.len() > SLICES_MAX

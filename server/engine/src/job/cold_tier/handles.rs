@@ -1,4 +1,4 @@
-//! What every part of the thread works with: the database, the way to the writer, and the storages that it may change.
+//! The handles that all parts of the cold tier thread share, and the write leases that it holds on storages.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,25 +14,29 @@ use crate::error::Error;
 use crate::node_state::Published;
 use crate::propose::LocalProposer;
 
-/// After a refusal the storage is not asked again for so long: each slice of a job would.
+/// How long a failure to get a lease is cached. Otherwise every slice of a job would query the storage again.
 const REFUSAL_MS: u64 = 1_000;
 
+/// The cold tier thread's access to the database, the proposer and the storages.
 pub(super) struct Tools {
     pub store: Store,
     pub proposer: Arc<LocalProposer>,
     pub published: Arc<Published>,
     closing: Arc<AtomicBool>,
-    /// This run, in leases.
+    /// The random id that identifies this server process in lease files.
     holder: u64,
-    /// By the wall clock, which goes on while the machine sleeps.
+    /// The last known lease state of each storage. It is timed by the wall clock, which keeps running while the machine
+    /// sleeps.
     leases: BTreeMap<String, (Timestamp, Lease)>,
 }
 
+/// The result of the last attempt to take or renew a lease.
 #[derive(Clone)]
 enum Lease {
     Held,
     Refused(&'static str),
-    /// The storage failed for this cause. An error such as a 403 does not pause a bucket.
+    /// The storage failed, with this cause. It is cached here because an error such as a 403 does not pause requests to
+    /// a bucket.
     Unavailable(String),
 }
 
@@ -62,7 +66,7 @@ impl Tools {
         }
     }
 
-    /// A state that no crash takes back. Files may follow only such a one.
+    /// Returns a snapshot that no crash can roll back. Files may be changed only on the basis of such a snapshot.
     pub fn durable_snapshot(&self) -> Result<Snapshot, Error> {
         let snapshot = self.store.snapshot();
         self.proposer.sync(&self.store)?;
@@ -73,12 +77,13 @@ impl Tools {
         Ok(cold::storage(&self.store.snapshot(), id)?)
     }
 
-    /// The storage, if this server has its lease. That of `local` is the lock on the data folder.
+    /// Returns the storage if this server holds its lease. For `local`, the lock on the data directory serves as the
+    /// lease.
     pub fn writable(&mut self, id: &str) -> Result<Arc<Storage>, Error> {
         let (storage, now) = (self.storage(id)?, Timestamp::now());
         storage.check_ready()?;
         let is_within = |since: Timestamp, ms| (since..since.plus_ms(ms)).contains(&now);
-        // A disk may have been unmounted since; files would then go into the folder beneath it.
+        // The disk may have been unmounted since, and files would then be written to the mount point.
         let is_mounted =
             || storage.is_bucket() || matches!(wait(storage.get(lease::FILE)), Ok(Some(_)));
         match self.leases.get(id).cloned() {
@@ -110,12 +115,12 @@ impl Tools {
         Ok(owner::take(&self.store, id)?)
     }
 
-    /// The next use asks the storage again.
+    /// Drops the cached lease state, so that the next use queries the storage again.
     pub fn forget_lease(&mut self, id: &str) {
         self.leases.remove(id);
     }
 
-    /// Keeps the lease of each storage that this database has written to, so that no copy of it gets one.
+    /// Renews the lease of each storage that this database has written to, so that no copy of the database can take it.
     pub fn keep_leases(&mut self) -> Result<(), Error> {
         for def in meta::STORAGES.all(&self.store.snapshot())? {
             if let Claim::Known(Some(_)) = self.claim(&def.id)?
@@ -130,7 +135,7 @@ impl Tools {
         Ok(())
     }
 
-    /// So that the next start need not wait for them to run out.
+    /// Releases all leases, so that the next start does not have to wait for them to expire.
     pub fn give_leases_back(&mut self) {
         for (id, (_, lease)) in std::mem::take(&mut self.leases) {
             if matches!(lease, Lease::Held | Lease::Unavailable(_))

@@ -36,7 +36,7 @@ pub(super) fn expire_recorded(
     Ok(places)
 }
 
-/// The directories that the user's segments would be written to.
+/// Returns the directories that the user's segments would be written to.
 pub(super) fn current_places(tools: &Tools, user: &UserId) -> Result<BTreeSet<Place>, Error> {
     let (snapshot, scope) = (tools.store.snapshot(), Scope::User(user.clone()));
     let catalog = tools.published.catalog();
@@ -48,8 +48,8 @@ pub(super) fn current_places(tools: &Tools, user: &UserId) -> Result<BTreeSet<Pl
         .collect()
 }
 
-/// Expires every replaced file of a directory. A database that was restored from a backup has no record of the files that
-/// were replaced after the backup, so the directory is listed.
+/// Expires every replaced file of a directory. A database that was restored from a backup has no record of the files
+/// that were replaced after the backup, so the directory is listed.
 pub(super) fn expire_listed(tools: &Tools, user: &UserId, place: &Place) -> Result<(), Error> {
     let storage = tools.storage(&place.storage)?;
     let files = wait(storage.list(&names::replaced(&place.folder)))?;

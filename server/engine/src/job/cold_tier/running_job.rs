@@ -1,4 +1,5 @@
-//! A job under way: the slices that it has still to do, and those that wait for their storage.
+//! The progress of a flush, compaction or check job: its remaining slices, and those that wait for an unavailable
+//! storage.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -12,14 +13,14 @@ use super::segment_plan::Goal;
 use crate::error::Error;
 use crate::job::registry::{Job, JobKind, JobStatus};
 
-/// Pauses between tries double from the first to the last.
+/// The first retry delay. It doubles with each retry, up to `RETRY_DELAY_MAX`.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// A job that finds more damaged files ends.
+/// The number of damaged files above which a job fails.
 const DAMAGED_MAX: usize = 10_000;
 
-/// What a statement asks for.
+/// A cold tier job that a statement requests.
 #[derive(Clone, Debug)]
 pub enum Order {
     Flush,
@@ -40,24 +41,25 @@ impl Order {
     }
 }
 
+/// The work that a job does on one slice.
 #[derive(Clone)]
 pub(super) enum Aim {
     Reach(Goal),
-    /// Of the segments after a seq.
+    /// Verifies the segments after a seq.
     Verify {
         storage: String,
         after: SeqId,
     },
 }
 
-/// One slice of a job.
+/// A job's work on one slice.
 pub(super) struct Task {
     pub table: TableNumber,
     pub scope: Scope,
     pub aim: Aim,
-    /// Rows that have left RocksDB.
+    /// The number of rows moved out of RocksDB.
     pub flushed_rows: u64,
-    /// Commands that were rejected.
+    /// The number of rejected commands.
     pub rejections: u32,
 }
 
@@ -73,15 +75,15 @@ impl Task {
     }
 }
 
-/// Where a job's slices come from.
+/// The origin of a job's slices.
 enum Source {
-    /// All of some tables.
+    /// All slices of the tables that a statement named.
     Ordered {
         aim: Aim,
         walks: VecDeque<Census>,
         walks_at_first: usize,
     },
-    /// Those of one table that became due; these are not done yet.
+    /// The slices of one table that became due automatically. `scopes` holds the unfinished ones.
     Due {
         table: TableNumber,
         scopes: HashSet<Scope>,
@@ -89,6 +91,7 @@ enum Source {
     },
 }
 
+/// A job with its queue of tasks.
 pub(super) struct Run {
     pub job: Job,
     pub queue: VecDeque<Task>,
@@ -165,7 +168,7 @@ impl Run {
         matches!(&self.source, Source::Due { scopes, .. } if scopes.contains(scope))
     }
 
-    /// The table whose due slices it has not all done.
+    /// Returns the job's table if some of its due slices are unfinished.
     pub fn table_left_due(&self) -> Option<TableNumber> {
         match &self.source {
             Source::Due { table, scopes, .. } if !scopes.is_empty() => Some(*table),
@@ -187,7 +190,7 @@ impl Run {
         }
     }
 
-    /// When it has something to do.
+    /// Returns when the job next has work to do.
     pub fn due_at(&self, now: Instant) -> Instant {
         if self.has_only_postponed() && !self.postponed.is_empty() {
             self.retry_at
@@ -200,7 +203,7 @@ impl Run {
         self.retry_at = Instant::now();
     }
 
-    /// Before a round: finds the next slices, or takes those again that have waited long enough.
+    /// Fills the queue before a round, with the next slices or with postponed slices whose retry delay has elapsed.
     pub fn fill_queue(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         if self.has_only_postponed() || !self.is_ordered() {
             self.take_postponed();
@@ -239,7 +242,8 @@ impl Run {
         }
     }
 
-    /// A slice goes on without a damaged file, and waits for a storage. Anything else ends the job.
+    /// Handles a task's error. The task continues without a damaged file, and is postponed if its storage is
+    /// unavailable. Any other error is returned and fails the job.
     pub fn set_back(&mut self, task: Task, error: Error) -> Result<(), Error> {
         let lost = error.of_files().and_then(kalam_segment::Error::lost_file);
         if let Some((path, name)) = lost.zip(lost.and_then(names::segment_of)) {
@@ -277,14 +281,14 @@ impl Run {
         Ok(())
     }
 
-    /// After a round: tells how the job stands.
+    /// Updates the job's status and progress after a round.
     pub fn report(&self) {
         if !self.has_only_postponed() {
             self.job.update(|info| info.progress = self.progress());
         } else if !self.postponed.is_empty() {
             self.job.update(|info| info.status = JobStatus::Retrying);
         } else {
-            // Damage is what a check is for; it keeps the others from their goal.
+            // Finding damage is the purpose of a check, but it keeps other jobs from reaching their goal.
             let damage = self.job.read(|info| {
                 info.damaged
                     .values()

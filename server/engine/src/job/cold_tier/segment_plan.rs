@@ -1,30 +1,31 @@
-//! Which seqs of a slice go into its next segment. A job asks again after each one, until nothing is left.
+//! Chooses the seq range of a slice's next segment. A job plans again after each segment, until its goal is reached.
 
 use kalam_model::{Segment, SeqId, SeqRange, SliceFolder, Timestamp};
 use kalam_store::cold::{self, HotRows, directories};
 use kalam_store::{Error, Layouts, Slice, Snapshot};
 
-/// What one segment is made of at most. Its file is made in memory and stored with one request.
+/// The size limits of one segment. Its file is built in memory and uploaded with a single request.
 pub(super) const SEGMENT_ROWS_MAX: u64 = 1 << 20;
 const HOT_BYTES_MAX: u64 = 64 << 20;
 const MERGED_BYTES_MAX: u64 = 32 << 20;
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// What is to become of a slice. Each concerns only what was there `until` a position, so it ends while writers go on.
+/// The state that a job brings a slice into. Only data up to the seq `until` counts, so the job finishes even while
+/// writes continue.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Goal {
-    /// No row is hot.
+    /// No row is in the hot tier.
     Move { until: SeqId },
-    /// The same, and the folder has exactly the live rows, in today's columns.
+    /// No row is in the hot tier, and the directory contains exactly the live rows, with the current columns.
     Export { until: SeqId },
-    /// As few segments as may be, and no dead rows.
+    /// There are as few segments as possible, and no dead rows.
     Compact { until: SeqId },
-    /// No segment is a quarter dead, or keeps dead rows beyond the table's retention.
+    /// Less than a quarter of each segment is dead, and no dead row is kept beyond the table's retention period.
     Clean { until: SeqId, now: Timestamp },
 }
 
-/// One segment to make.
+/// The inputs of one segment to be written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Plan {
     pub seqs: SeqRange,
@@ -55,7 +56,7 @@ impl Plan {
         }
     }
 
-    /// What is read for it.
+    /// Returns the number of bytes that must be read to write the segment.
     pub fn bytes(&self) -> u64 {
         self.hot_bytes + self.merged_bytes
     }
@@ -64,7 +65,7 @@ impl Plan {
         self.hot_rows + self.merged_rows
     }
 
-    /// Takes in a neighbour; false if that does not fit.
+    /// Adds an adjacent segment. Returns false if the result would exceed the size limits.
     fn merge(&mut self, segment: &Segment) -> bool {
         let fits = self.rows() + segment.rows <= SEGMENT_ROWS_MAX
             && self.merged_bytes + segment.bytes <= MERGED_BYTES_MAX;
@@ -80,18 +81,18 @@ impl Plan {
     }
 }
 
-/// A slice as it is planned.
+/// The planner of one slice's segments.
 pub(super) struct Subject<'a> {
     pub snapshot: &'a Snapshot,
     pub layouts: &'a Layouts,
-    /// Where its new files go.
+    /// The directory for new files.
     pub folder: &'a SliceFolder,
-    /// Damaged segments are left alone, so that they stop nothing else.
+    /// A test for damaged segments. They are skipped, so that they do not block other work.
     pub is_damaged: &'a dyn Fn(&Segment) -> bool,
 }
 
 impl Subject<'_> {
-    /// `None` if the goal is reached.
+    /// Returns the next segment to write, or `None` if the goal is reached.
     pub fn plan(&self, goal: Goal) -> Result<Option<Plan>, Error> {
         let segments = cold::segments(self.snapshot, &Slice::of(self.folder), SeqRange::ALL)?;
         let first = match goal {
@@ -113,8 +114,9 @@ impl Subject<'_> {
         Ok(None)
     }
 
-    /// The oldest hot rows, with each segment before them that is less than twice what has been gathered. So a slice has few
-    /// segments even if its flushes shrink, and a row is rewritten about as often as its segment doubles.
+    /// Plans a flush of the oldest hot rows. Each preceding segment is merged in if it has less than twice the rows
+    /// gathered so far. A slice therefore has few segments even if its flushes get smaller, and a row is rewritten
+    /// about once each time its segment doubles.
     fn flush(&self, segments: &[Segment], until: SeqId) -> Result<Option<Plan>, Error> {
         let seqs = cold::hot_part(SeqRange::new(SeqId::ZERO, until), segments);
         let is_full = |hot: &HotRows| hot.rows >= SEGMENT_ROWS_MAX || hot.bytes >= HOT_BYTES_MAX;
@@ -124,7 +126,7 @@ impl Subject<'_> {
             return Ok(None);
         };
         for segment in segments.iter().rev() {
-            // Another storage may be gone, and must not stop a flush to this one.
+            // Another storage may be unavailable, and must not block a flush to this one.
             let is_near =
                 segment.place.storage == self.folder.place.storage && !(self.is_damaged)(segment);
             if !is_near || segment.rows >= 2 * plan.rows() || !plan.merge(segment) {
@@ -134,7 +136,7 @@ impl Subject<'_> {
         Ok(Some(plan))
     }
 
-    /// The first neighbours that fit into one segment.
+    /// Plans a merge of the first adjacent segments that fit into one.
     fn merge(&self, segments: &[Segment], until: SeqId) -> Option<Plan> {
         let runs =
             segments.split(|segment| (self.is_damaged)(segment) || segment.seqs.first > until);

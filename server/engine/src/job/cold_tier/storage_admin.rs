@@ -1,4 +1,5 @@
-//! What administrators do to a storage, between two rounds.
+//! Administrative operations on a storage: probe it, drop it, or discard a damaged segment. They run on the cold tier
+//! thread between rounds of jobs.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +17,7 @@ use super::handles::Tools;
 use crate::error::Error;
 use crate::propose::{done, unexpected};
 
-/// Deletes of one command; a key may have 4 KB.
+/// The number of deletes per command. A key can be up to 4 KB long.
 const DISCARDED_AT_ONCE: usize = 2_048;
 
 pub(super) fn probe(tools: &mut Tools, id: &str) -> Result<Probe, Error> {
@@ -45,7 +46,8 @@ fn storage_error(error: Error) -> Result<kalam_segment::Error, Error> {
     }
 }
 
-/// A storage that is gone for good can be dropped too: the answer then says why its files were left.
+/// Drops a storage. This also works if the storage is permanently unreachable, in which case the result says why its
+/// files were left behind.
 pub(super) fn remove(tools: &mut Tools, id: &str) -> Result<Option<Error>, Error> {
     let folders = FOLDERS.under(&tools.store.snapshot(), &id)?;
     if let Some(by) = user_of(tools, id, &folders)? {
@@ -80,7 +82,7 @@ pub(super) fn remove(tools: &mut Tools, id: &str) -> Result<Option<Error>, Error
     }
 }
 
-/// Something that names the storage.
+/// Describes a table, user or file that still refers to the storage, if there is one.
 fn user_of(tools: &Tools, id: &str, folders: &[SliceFolder]) -> Result<Option<String>, Error> {
     let (snapshot, catalog) = (tools.store.snapshot(), tools.published.catalog());
     if let Some(table) = catalog
@@ -123,7 +125,8 @@ fn clear(tools: &mut Tools, id: &str, folders: &[SliceFolder]) -> Result<(), Err
     Ok(wait(storage.remove(lease::FILE))?)
 }
 
-/// The rows go by ordinary deletes, so that subscribers learn of it; then the segment goes, which has none left.
+/// Discards a damaged segment. Its rows are removed with ordinary deletes, so that subscribers are notified, and then
+/// the empty segment is removed.
 pub(super) fn discard(tools: &mut Tools, storage: String, path: &str) -> Result<u64, Error> {
     let not_found = || Error::SegmentNotFound(path.to_owned());
     let place = Place {
@@ -138,7 +141,7 @@ pub(super) fn discard(tools: &mut Tools, storage: String, path: &str) -> Result<
         .iter()
         .find(|segment| segment.place == place && names::path(&place, segment.name) == path)
         .ok_or_else(not_found)?;
-    // On a disk that is not mounted every file is missing, and so is the lease.
+    // On an unmounted disk, every file is missing, including the lease. Checking the lease again detects that case.
     tools.forget_lease(&place.storage);
     match wait(kalam_segment::verify(
         &*tools.writable(&place.storage)?,

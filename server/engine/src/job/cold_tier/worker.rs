@@ -1,4 +1,4 @@
-//! The loop of the thread: what is done when. Each step does a little of everything that is due.
+//! The main loop of the cold tier thread. Each iteration does a small part of every kind of work that is due.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,52 +23,56 @@ use crate::error::Error;
 use crate::job::registry::{Job, JobKind, Jobs, table_job_parameters};
 use crate::options::EngineOptions;
 
-/// How long news of commits gather.
+/// How long commit notifications accumulate before they are processed.
 const TICK: Duration = Duration::from_millis(400);
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// After a failure of the database itself, which will not pass soon.
+/// The delay after a failure of the database itself, which is unlikely to clear soon.
 const REST_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// After a pass over files comes a pause so many times as long: a manifest with many dead rows is not written without end.
+/// The pause after a maintenance pass, as a multiple of its duration. It keeps a manifest with many dead rows from
+/// being rewritten continuously.
 const PAUSE_PER_PASS: u32 = 4;
 
-/// Slices that are judged in one step.
+/// The number of flush candidates that are checked in one iteration.
 const CANDIDATES_AT_ONCE: usize = 256;
 
-/// While jobs have so many slices before them, no more are looked for.
+/// The number of queued slices at which the search for more is paused.
 const QUEUED_MAX: usize = 4_096;
 
-/// What the last manifests get when the server stops.
+/// The time allowed for writing pending manifests at shutdown.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
 
+/// A closure that runs on the cold tier thread.
 pub(super) type Request = Box<dyn FnOnce(&mut Worker) + Send>;
 
-/// A defect ends one job, not the thread.
+/// Converts a panic into an error, so that a bug fails one job instead of the thread.
 pub(super) fn guarded<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(Error::JobPanicked))
 }
 
+/// The state of the cold tier thread.
 pub(super) struct Worker {
     pub tools: Tools,
     jobs: Arc<Jobs>,
     keep_replaced_ms: u64,
     runs: VecDeque<Run>,
     due: Due,
-    /// The catalog whose policies `due` has.
+    /// The version of the catalog from which the flush policies were loaded.
     catalog_version: u64,
-    /// Tables that are searched for segments which keep dead rows for too long.
+    /// The tables that are being searched for segments that keep dead rows too long.
     cleaning: Vec<Census>,
-    /// Segments that jobs could not read in this hour.
+    /// The segments that jobs failed to read during the current hour.
     damaged: BTreeSet<SeqId>,
-    /// The pass over files that is under way, with the time that it has taken; and the one that is wanted next.
+    /// The maintenance pass in progress, with the time spent on it. `next_pass` is the pass requested after it.
     pass: Option<(Pass, Duration)>,
     next_pass: Option<Buckets>,
     not_before: Schedule,
 }
 
+/// The earliest time for each kind of periodic work.
 struct Schedule {
     upkeep: Instant,
     news: Instant,
@@ -81,7 +85,7 @@ struct Schedule {
 impl Worker {
     pub fn new(tools: Tools, jobs: Arc<Jobs>, options: &EngineOptions) -> Self {
         let now = Instant::now();
-        // The catalog is the first news.
+        // An initial notification makes the loop load the flush policies from the catalog.
         tools.published.cold.tell(Vec::new(), false);
         Self {
             tools,
@@ -132,7 +136,7 @@ impl Worker {
         }
     }
 
-    /// A storage works again.
+    /// Retries postponed work immediately, because a storage is available again.
     pub fn retry_now(&mut self) {
         self.runs.iter_mut().for_each(Run::retry_now);
         self.next_pass = Some(Buckets::Included);
@@ -166,7 +170,7 @@ impl Worker {
             .fold(upkeep, Instant::min)
     }
 
-    /// Jobs take turns.
+    /// Runs one round of the next job. Jobs are scheduled round-robin.
     fn run_one_round(&mut self) {
         self.forget_ended_runs();
         let now = Instant::now();
@@ -187,7 +191,7 @@ impl Worker {
         match guarded(round) {
             Ok(None) => {}
             Ok(Some(finished)) => {
-                // It may have become due again meanwhile, and needs a new timer.
+                // A flushed slice may have become due again meanwhile, and needs a new timer.
                 let moved = finished
                     .into_iter()
                     .filter(|task| matches!(task.aim, Aim::Reach(Goal::Move { .. })));
@@ -222,7 +226,7 @@ impl Worker {
         });
     }
 
-    /// All that no statement has asked for.
+    /// Does the automatic work, which no statement has requested.
     fn keep_up(&mut self) -> Result<(), Error> {
         let now = Instant::now();
         if self.not_before.minute <= now {
@@ -283,7 +287,7 @@ impl Worker {
         }
     }
 
-    /// Takes half of one processor at most.
+    /// Scans the next page of slices for flush or cleanup candidates. Uses at most half of one CPU core.
     fn sweep(&mut self) -> Result<(), Error> {
         let began = Instant::now();
         if began < self.not_before.sweep {
@@ -327,7 +331,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Has the segments of a slice rewritten that keep too many dead rows, or keep them for too long.
+    /// Schedules a rewrite of the slice's segments that have too many dead rows, or have kept them too long.
     fn clean(&mut self, slice: SliceName) -> Result<(), Error> {
         let goal = Goal::Clean {
             until: self.last_seq()?,
@@ -338,7 +342,7 @@ impl Worker {
             return Ok(());
         };
         let folder = directories::choose(&snapshot, &table.def, &slice.1)?;
-        // Each failed try leaves work on the folder, which would lead here again.
+        // Damaged segments are skipped. Each failed attempt records directory work, which would lead back here.
         let is_damaged = |segment: &Segment| self.damaged.contains(&segment.name);
         if (Subject {
             snapshot: &snapshot,
@@ -354,7 +358,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The due slices of a table share a job.
+    /// Adds a due slice to its table's automatic job, and creates that job if needed.
     fn add_due(
         &mut self,
         kind: JobKind,
@@ -401,7 +405,7 @@ impl Worker {
         Ok(())
     }
 
-    /// What is left stays in the database for the next start.
+    /// Writes pending manifests at shutdown. Unfinished work stays recorded in the database for the next start.
     fn write_last_manifests(&mut self) {
         let (mut pass, deadline) = (Pass::new(Buckets::Included), Instant::now() + CLOSING_TIME);
         while !pass.is_done()

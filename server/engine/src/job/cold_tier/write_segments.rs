@@ -1,11 +1,11 @@
-//! One round of a job: a few slices each get one segment. Their commands share commits, and their files go to buckets at the
-//! same time.
+//! Runs one round of a job, in which a few slices each get one new segment. Their commands share commits, and their
+//! files are uploaded concurrently.
 //!
-//! | A crash after | leaves | and the next start |
+//! | Crash after | State left behind | Recovery at the next start |
 //! |---|---|---|
-//! | `BeginSegment` | a begun segment | abandons it |
-//! | storing the file | a file that nobody lists | moves it away with that |
-//! | `AddSegment` | replaced files, an old manifest | finds their folder in the file work |
+//! | `BeginSegment` | a pending segment | The segment is abandoned. |
+//! | storing the file | a file that no segment refers to | Abandoning the segment moves the file away. |
+//! | `AddSegment` | replaced files and an old manifest | The recorded file work reconciles the directory. |
 
 use std::sync::Arc;
 
@@ -22,30 +22,33 @@ use crate::error::Error;
 use crate::job::registry::Job;
 use crate::propose::unexpected;
 
-/// A round takes no further slice after so many, or so many bytes.
+/// The limits of one round. It takes no further slice once either is reached.
 const ROUND_SLICES: usize = 16;
 const ROUND_BYTES: u64 = 64 << 20;
 
-/// A drop or a purge may come between plan and command, but not again and again.
+/// The number of rejected commands after which a job fails. A drop or purge can occur between planning and the command,
+/// but not repeatedly.
 const REJECTIONS_MAX: u32 = 8;
 
-/// A statement that has moved so many rows of a slice gives their disk back at once. Else RocksDB does in its own time.
+/// The number of rows flushed from a slice by a statement at which their disk space is reclaimed immediately. Below it,
+/// RocksDB reclaims the space in its own compactions.
 const COMPACTED_ROWS_MIN: u64 = 65_536;
 
-/// A segment that is about to be made.
+/// A segment that is about to be written, with its destination.
 struct Planned {
     plan: Plan,
     folder: SliceFolder,
     storage: Arc<Storage>,
 }
 
+/// The next step of a task.
 enum Next {
     Make(Planned),
     Again,
     Nothing,
 }
 
-/// Gives the slices that have reached their goal.
+/// Runs one round of a job. Returns the tasks that have reached their goal.
 pub(super) fn run(tools: &mut Tools, run: &mut Run) -> Result<Vec<Task>, Error> {
     run.fill_queue(&tools.store.snapshot())?;
     let (mut planned, mut reached, mut bytes) = (Vec::<(Task, Planned)>::new(), Vec::new(), 0);
@@ -80,7 +83,7 @@ pub(super) fn run(tools: &mut Tools, run: &mut Run) -> Result<Vec<Task>, Error> 
     finish(tools, run, reached)
 }
 
-/// Gives up every segment that was begun and not added.
+/// Abandons every segment that was started but not added.
 pub(super) fn abandon_all(tools: &Tools) -> Result<(), Error> {
     let abandon = |Begun { folder, .. }| Command::AbandonSegment {
         table: folder.table,
@@ -148,7 +151,7 @@ fn make_segments(tools: &Tools, run: &mut Run, planned: Vec<(Task, Planned)>) ->
     let answers = tools
         .proposer
         .propose_pinned(planned.iter().map(begin).collect())?;
-    // No crash may leave a file of which the database knows nothing.
+    // Sync first, so that a crash cannot leave a file that the database has no record of.
     tools.proposer.sync(&tools.store)?;
 
     let mut storing = Vec::new();
@@ -232,7 +235,8 @@ fn count(job: &Job, file_bytes: Option<u64>, flushed_rows: u64) {
     });
 }
 
-/// Whoever ordered a flush or a compaction may look into the folders as soon as it has ended.
+/// Finishes the tasks that have reached their goal. For a requested flush or compaction, the directories are reconciled
+/// first, because the caller may read them as soon as the job completes.
 fn finish(tools: &mut Tools, run: &mut Run, reached: Vec<Task>) -> Result<Vec<Task>, Error> {
     let slice_of = |task: &Task| Slice::new(task.table, &task.scope);
     let ordered = reached.iter().filter(|task| ordered_until(task).is_some());

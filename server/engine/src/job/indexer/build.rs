@@ -1,4 +1,4 @@
-//! Gives the rows their entries that were there before an index. Later ones get theirs when they are written.
+//! Backfills a new index with the rows that existed before it. Later rows get their entries when they are written.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::job::{Job, JobStatus};
 pub(super) struct Build {
     pub job: Job,
     census: Census,
-    /// The slices that are left of the current page of the census.
+    /// The remaining slices of the current page.
     scopes: VecDeque<Scope>,
-    /// The last row that was read of the first of those slices.
+    /// The last row that was read from the first of those slices.
     last_read: SeqId,
     /// Entries that were read and are not stored yet.
     pending: Vec<(Scope, Vec<IndexEntry>)>,
@@ -44,8 +44,8 @@ impl Worker {
         })
     }
 
-    /// Returns the build if it has to wait for a storage. An index that cannot be built, or whose job is killed, is dropped:
-    /// none stays half built.
+    /// Returns the build if it has to wait for a storage. An index that cannot be built, or whose job is killed, is
+    /// dropped: none stays half built.
     pub(super) fn build(&self, def: &IndexDef, mut build: Build) -> Result<Option<Build>, Error> {
         let (job, table, index) = (build.job.clone(), def.table, def.number);
         let filled = self.fill(&mut build, def);
@@ -61,7 +61,7 @@ impl Worker {
                 Command::Meta(MetaCommand::FinishIndex { table, index }),
             )
         });
-        // A job that was killed at the last moment has not built its index either.
+        // A job that was killed at the last moment also counts as failed, so its index is dropped.
         let built = built.and_then(|()| {
             job.end(JobStatus::Completed, None)
                 .then_some(())
@@ -84,7 +84,8 @@ impl Worker {
         dropped.map(|()| None)
     }
 
-    /// On a disk that is not mounted, a segment is missing and so is the lease.
+    /// Returns whether the error means that a storage is unavailable. An unmounted disk shows as a missing segment
+    /// together with a missing lease file.
     fn is_storage_unavailable(&self, error: &Error) -> bool {
         use kalam_segment::Error::{Missing, Unavailable};
         match error.of_files() {
@@ -138,7 +139,7 @@ impl Worker {
                 .rows(SeqRange::ALL.after(build.last_read), Direction::Forward)?;
             while let Some((seq, row)) = wait(rows.next())? {
                 let mut values = values_of(index, table, &row);
-                // Enough for apply to refuse it, if the row still lives then.
+                // One byte over the limit is enough for `apply` to reject the entry, if the row is still live by then.
                 values.bytes.truncate(VALUES_BYTES_MAX + 1);
                 values.bytes.shrink_to(VALUES_BYTES_MAX + 1);
                 let entry = IndexEntry {
@@ -169,7 +170,7 @@ impl Worker {
     }
 }
 
-/// Shows that the job waits for its storage. False if the job was killed.
+/// Marks the job as waiting for its storage. Returns false if the job was killed.
 fn suspend(job: &Job, error: &Error) -> bool {
     let cause = error.for_administrators();
     job.update(|info| {

@@ -1,4 +1,5 @@
-//! Removes the entries that large writes to cold rows have left behind. Until then they cost room and time, and no result.
+//! Sweeps out the stale index entries that large writes to cold rows leave behind. Until then, such entries cost space
+//! and time but do not affect results.
 
 use kalam_model::{Command, IndexDef, Scope};
 use kalam_store::Slice;
@@ -10,11 +11,11 @@ use super::{COMMAND_ENTRIES, Worker, begin, end};
 use crate::error::Error;
 use crate::job::{Job, JobKind, table_job_parameters};
 
-/// Slices that are swept before the thread looks for an index to build.
+/// The number of slices that are swept before the thread checks for an index to build.
 const SLICES_AT_ONCE: usize = 16;
 
 impl Worker {
-    /// False if nothing was to be swept.
+    /// Sweeps the next few slices. Returns false if there were none.
     pub(super) fn sweep_some(&self) -> Result<bool, Error> {
         let sweeps = SWEEPS.page(&self.store.snapshot(), None, SLICES_AT_ONCE)?;
         let has_work = !sweeps.is_empty();

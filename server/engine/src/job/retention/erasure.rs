@@ -1,4 +1,5 @@
-//! Finishes the purge of accounts: deletes their request records, then removes their deleted data from the database's files.
+//! Finishes the purge of accounts: deletes their request records, then removes their deleted data from the database's
+//! files.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,8 @@ impl Erasure {
         self.deleted_at = None;
     }
 
-    /// Leaves the work to a later call while a snapshot from before the purge keeps the data readable.
+    /// Erases the queued accounts. While a snapshot from before the purge keeps their data readable, the work is left
+    /// to a later call.
     pub fn run(
         &mut self,
         store: &Store,

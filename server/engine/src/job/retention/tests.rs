@@ -39,8 +39,8 @@ fn stream_table(ttl_seconds: u32) -> TableDef {
     }
 }
 
-/// Times, in seconds after the start, at which rows are removed, when the newest row is of second `newest` and the table
-/// has had these lifetimes.
+/// Returns the seconds after the start at which rows are removed, for a table that has had the TTLs `ttls` and whose
+/// newest row was written in second `newest`.
 fn removals(ttls: &[u32], newest: u64, seconds: u64) -> Vec<u64> {
     let versions: Vec<_> = ttls
         .iter()
@@ -72,7 +72,7 @@ fn a_stream_whose_rows_live_shorter_now_is_emptied_of_its_long_buckets() {
     let hour = 60 * 60;
     let last = |ttls: &[u32]| removals(ttls, 10, 300).last().copied();
     let (short, shortened) = (last(&[30]).unwrap(), last(&[hour, 30]).unwrap());
-    // Buckets of an hour's TTL are up to 131 s long.
+    // With a TTL of one hour, buckets are up to 131 s long.
     assert!(short < 60 && shortened > 60, "{short} s, {shortened} s");
 }
 
@@ -136,7 +136,7 @@ fn store_with(accounts: &[UserRecord]) -> Store {
     store
 }
 
-/// They are erased then, together with accounts whose erasure a restart has interrupted.
+/// Purged accounts are then erased, together with accounts whose erasure a restart interrupted.
 #[test]
 fn users_are_purged_when_they_were_dropped_thirty_days_ago() {
     let now_ms = NOW_MS + SLOW_FIRST_MS;

@@ -1,4 +1,5 @@
-//! When messages of topics are to be removed. The store is looked at only when the oldest message can have expired.
+//! Schedules the removal of expired topic messages. The database is read only when a topic's oldest message may have
+//! expired.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use kalam_store::{Store, topic};
 use crate::catalog::Catalog;
 use crate::error::Error;
 
-/// Least time between two removals from a topic. Expired messages are invisible before they are removed.
+/// The minimum interval between removals from a topic. Expired messages are hidden even before they are removed.
 const INTERVAL_MS: u64 = 60_000;
 
-/// When each topic is looked at next, by its number and retention.
+/// The time of each topic's next check, by topic number and retention period.
 #[derive(Default)]
 pub(super) struct Expiry(BTreeMap<(TopicNumber, u32), Timestamp>);
 
@@ -46,7 +47,7 @@ impl Expiry {
     }
 }
 
-/// No message of the topic is older, nor will be.
+/// Returns a lower bound on the time of the topic's current and future messages.
 fn oldest(store: &Store, def: &TopicDef, now: Timestamp) -> Result<Timestamp, Error> {
     let snapshot = store.snapshot();
     def.all_partitions().try_fold(now, |oldest, partition| {

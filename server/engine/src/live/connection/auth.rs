@@ -1,4 +1,5 @@
-//! Who is connected: waits for credentials, lets them be checked, and notices when they end.
+//! Authentication of a connection: waits for credentials, has the driver verify them, and closes the connection when
+//! they expire or are revoked.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use kalam_link_core::codec::Frame;
@@ -7,28 +8,30 @@ use kalam_model::{Caller, Timestamp, UserId};
 
 use super::{Conn, Output, close};
 
-/// How long before its end a client is told that its token ends.
+/// How long before its token expires a client is warned.
 const EXPIRING_MS: u64 = 60_000;
 
-/// Who somebody proved to be.
+/// An authenticated identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub caller: Caller,
-    /// The account's version by which that was proved.
+    /// The version of the account at authentication.
     pub user_version: u32,
-    /// When the proof ends; a password does not.
+    /// The expiry of the credentials. A password has none.
     pub expires_at: Option<Timestamp>,
 }
 
+/// The authentication state of a connection.
 pub(super) enum Access {
     Awaited {
         until: Timestamp,
     },
-    /// Credentials came in time and are looked at: how long that takes is not the client's doing.
+    /// The credentials arrived in time and are being verified. There is no deadline, because the client is not
+    /// responsible for the delay.
     Checking,
     Granted {
         identity: Box<Identity>,
-        /// How long before the end the client is told.
+        /// How long before the expiry the client is warned.
         expiring_ms: u64,
         told_of_end: bool,
     },
@@ -68,7 +71,8 @@ impl Access {
 }
 
 impl Conn {
-    /// The upgrade carried a token: the client is told unasked that it is authenticated.
+    /// Authenticates a connection whose HTTP upgrade carried a token. The client receives `auth_success` without
+    /// requesting it.
     pub fn upgraded(&mut self, identity: Identity, protocol: Option<Protocol>) {
         self.negotiated = protocol.is_some();
         self.protocol = known(protocol.unwrap_or_default());
@@ -84,7 +88,7 @@ impl Conn {
                 }
                 self.access = Access::Checking;
             }
-            // A newer token; the protocol stays.
+            // A token renewal, which keeps the protocol.
             Access::Granted { .. } => {}
             Access::Checking => return self.refuse("authentication is under way"),
             Access::Closed => return,
@@ -93,7 +97,7 @@ impl Conn {
             .push_back(Output::Authenticate(authenticate.credentials));
     }
 
-    /// The credentials are those of `identity`.
+    /// Reports that the credentials were verified as `identity`.
     pub fn authenticated(&mut self, identity: Identity) {
         match &self.access {
             Access::Checking => self.grant(identity),
@@ -105,21 +109,21 @@ impl Conn {
         }
     }
 
-    /// Says what the credentials that come next rest on: another account, whose changes ask for a
-    /// [`Recheck`](Output::Recheck) too, and a time at which the connection ends whatever its client can do.
+    /// Sets the dependencies of the next credentials. `sponsor` is another account whose changes also trigger a
+    /// [`Recheck`](Output::Recheck). At `cut_off_at`, the connection is closed regardless of the client's features.
     pub fn rest_on(&mut self, sponsor: Option<UserId>, cut_off_at: Option<Timestamp>) {
         self.live.hub.set_sponsor(self.number, sponsor);
         self.cut_off_at = cut_off_at;
     }
 
-    /// Whether an account that the connection rests on has changed since the last call. For a driver whose peer does
-    /// not read, and that so takes no events.
+    /// Returns whether an account that the connection depends on has changed since the last call. This is for a driver
+    /// that processes no events because its client has stopped reading.
     #[must_use]
     pub fn take_account_change(&self) -> bool {
         self.queue.take_user_changed()
     }
 
-    /// The credentials are wrong, or may not be tried.
+    /// Reports that the credentials are invalid, or that the attempt is not allowed.
     pub fn auth_refused(&mut self, message: &str) {
         if !self.access.is_closed() {
             self.refuse(message);
@@ -135,12 +139,13 @@ impl Conn {
             protocol: self.protocol.clone(),
         };
         self.live.hub.identify(self.number, &user);
-        // Whoever changed the account since it was proved did not reach this connection.
+        // An account change between verification and now did not notify this connection.
         self.output.push_back(Output::Recheck(user));
         self.output
             .push_back(Output::SendPlain(Frame::json(&success)));
         let expiring_ms = match (&self.access, identity.expires_at) {
-            // Who has renewed it just now cannot do better: where no token lives for longer, that would never end.
+            // After a renewal, warn no earlier than halfway to the expiry. With short-lived tokens, the client would
+            // otherwise renew in an endless loop.
             (Access::Granted { .. }, Some(end)) => {
                 let left_ms = end.unix_ms().saturating_sub(self.heard_at.unix_ms());
                 EXPIRING_MS.min(left_ms / 2)
@@ -163,7 +168,8 @@ impl Conn {
         self.close(close::POLICY, "authentication failed");
     }
 
-    /// The account as it stands; none if it is gone or its credentials have changed.
+    /// Reports the current state of the account. `None` means that it no longer exists or that its credentials have
+    /// changed.
     pub fn rechecked(&mut self, account: Option<Identity>) {
         let Access::Granted { identity, .. } = &mut self.access else {
             return;
@@ -176,7 +182,7 @@ impl Conn {
         }
     }
 
-    /// Closes without sending what waits: that may have been committed after the right to it had ended.
+    /// Closes the connection and discards pending output, which may have been committed after access was revoked.
     fn cut_off(&mut self, reason: &str) {
         self.output.clear();
         self.close(close::UNAUTHENTICATED, reason);
@@ -213,7 +219,7 @@ impl Conn {
     }
 }
 
-/// Without what only a newer server understands.
+/// Removes the features that this server does not know.
 fn known(mut protocol: Protocol) -> Protocol {
     protocol
         .features

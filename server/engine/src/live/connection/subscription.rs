@@ -1,12 +1,12 @@
-//! The subscriptions of one connection and what moves them: rows that were read, changes that came, and time.
+//! The state machine of each subscription on a connection. It is driven by load results, changes and timers.
 //!
 //! ```text
-//! Beginning ──> Waiting <──> Reading ──> Live <──> CatchingUp
-//!      └──────────────────────────────────^
+//! Starting ──> Waiting <──> Reading ──> Live <──> Reading (catching up)
+//!     └──────────────────────────────────^
 //! ```
 //!
-//! Until a subscription is live, changes that come for it are kept; those that its snapshot has are left out then. If too
-//! many come, they are forgotten and read from storage instead.
+//! Changes are buffered until a subscription is live, and those that its snapshot already contains are then skipped. If
+//! the buffer overflows, the changes are dropped and read from storage instead.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -27,51 +27,52 @@ use crate::live::resume::resync_message;
 use crate::live::routing::Membership;
 use crate::live::row_loader::{Load, Rest};
 
-/// One subscription.
+/// One subscription of a connection.
 struct Sub {
     slot: Slot,
     id: SubscriptionId,
-    /// There while rows are read for it. Whoever reads them stops when it is gone.
+    /// A cancellation token that exists while a job reads rows for the subscription. The job stops when it is dropped.
     wanted: Option<Arc<()>>,
-    /// None until the first rows were read.
+    /// The registration with the feed, or `None` until the first rows have been read.
     membership: Option<Membership>,
-    /// Whether the client may hold changes back, and has to be told when the rows are those of one moment.
+    /// Whether the client may be buffering changes, and must be told when its rows are a consistent snapshot again.
     owes_commit: bool,
     state: State,
 }
 
+/// The state of a subscription.
 enum State {
-    /// A job is under way that reads the first rows.
+    /// A job is reading the first rows.
     Beginning {
         kept: Kept,
-        /// Why the client is told to forget what it has, if it had rows before.
+        /// The reason for telling the client to discard its rows, if it had any.
         resync: Option<Resync>,
     },
-    /// The client is to ask for the next batch.
+    /// The server is waiting for the client to request the next batch.
     Waiting {
         load: Box<Load>,
         batch_num: u32,
         until: Timestamp,
         kept: Kept,
     },
-    /// The client took too long: the snapshot was given back, and the rest is read at a newer one.
+    /// The client took too long, so the database snapshot was released. The remaining rows are read from a newer one.
     Stalled { rest: Box<Rest>, batch_num: u32 },
-    /// A job is under way that reads the next batch, or what was missed.
+    /// A job is reading the next batch, or missed changes.
     Reading(Kept),
     Live {
-        /// Changes up to here were sent.
+        /// The seq up to which changes have been sent.
         after: SeqId,
     },
     Window {
         window: Box<Window>,
         after: SeqId,
-        /// When a row of it expires.
+        /// The time at which the next row of the window expires.
         until: Option<Timestamp>,
     },
 }
 
 impl Sub {
-    /// Everything up to `seq` is on its way out, before whatever follows.
+    /// Records that everything up to `seq` is queued for sending, ahead of any later output.
     fn sent(&self, seq: SeqId) {
         if let Some(membership) = &self.membership {
             membership.subscriber.sent(seq);
@@ -79,7 +80,7 @@ impl Sub {
     }
 }
 
-/// Changes that wait until a subscription is live.
+/// The changes that are buffered until a subscription is live. It allocates only when used.
 #[derive(Default)]
 struct Kept(Option<Box<KeptChanges>>);
 
@@ -87,7 +88,7 @@ struct Kept(Option<Box<KeptChanges>>);
 struct KeptChanges {
     changes: VecDeque<Arc<Routed>>,
     bytes: usize,
-    /// Some were left out: what was missed is read from storage.
+    /// Whether changes were dropped, and must be read from storage instead.
     overflowed: bool,
 }
 
@@ -118,7 +119,7 @@ impl KeptChanges {
     }
 }
 
-/// The subscriptions of a connection, in order of slot.
+/// The subscriptions of a connection, ordered by slot.
 #[derive(Default)]
 pub(super) struct Subscriptions {
     subs: Vec<Sub>,
@@ -135,7 +136,7 @@ impl Subscriptions {
         Some(&mut self.subs[index])
     }
 
-    /// For who begins to read rows for a subscription.
+    /// Returns the cancellation token for a job that reads rows for the subscription.
     pub(super) fn wanted(&mut self, slot: Slot) -> Option<Weak<()>> {
         let wanted = self.get(slot)?.wanted.get_or_insert_default();
         Some(Arc::downgrade(wanted))
@@ -235,7 +236,8 @@ impl Conn {
         self.load(slot, work, now);
     }
 
-    /// Unknown ids and subscriptions that wait for nothing are passed over.
+    /// Handles a request for the next batch. It is ignored if the id is unknown or the subscription is not waiting for
+    /// one.
     pub(super) fn next_batch(&mut self, id: &SubscriptionId, now: Timestamp) {
         let Some(sub) = self.subscriptions.by_id(id) else {
             return;
@@ -267,7 +269,7 @@ impl Conn {
             State::Stalled { rest, batch_num } => {
                 let mut kept = Kept::default();
                 if rest.ordered.is_some() {
-                    // It stays as old as it was, and changes have been left out since.
+                    // An ordered load keeps its original snapshot seq, and the changes since then were dropped.
                     kept.overflow();
                 }
                 sub.state = State::Reading(kept);
@@ -286,7 +288,8 @@ impl Conn {
         self.load(slot, work, now);
     }
 
-    /// Everything that was sent is void; a client that does not know `resync` has to subscribe again by itself.
+    /// Restarts a subscription with a resync, which invalidates all rows sent so far. A client without the `resync`
+    /// feature gets an error and must subscribe again.
     fn anew(&mut self, slot: Slot, reason: ResyncReason, now: Timestamp) {
         if !self.protocol.has(Feature::Resync) {
             return self.end(
@@ -307,7 +310,7 @@ impl Conn {
         self.begin(Request { options, ..request }, Some(resync), now);
     }
 
-    /// The table or the rights to it changed before anything was sent.
+    /// Restarts a subscription whose table or permissions changed before anything was sent.
     fn begin_again(&mut self, slot: Slot, resync: Option<Resync>, now: Timestamp) {
         let Some((request, membership)) = self.taken(slot) else {
             return;
@@ -318,7 +321,7 @@ impl Conn {
         }
     }
 
-    /// Takes a subscription out, as the request that it came from.
+    /// Removes a subscription and returns the request that would re-create it.
     fn taken(&mut self, slot: Slot) -> Option<(Request, Membership)> {
         let sub = self.subscriptions.remove(slot)?;
         let membership = sub.membership?;
@@ -331,7 +334,7 @@ impl Conn {
         Some((request, membership))
     }
 
-    /// The subscription is over and its client is told why.
+    /// Removes a subscription and sends the client the reason.
     pub(super) fn end(&mut self, slot: Slot, code: LiveErrorCode, message: &str) {
         if let Some(sub) = self.subscriptions.remove(slot) {
             self.error(sub.id.as_str(), code, message);
@@ -340,7 +343,7 @@ impl Conn {
 
     pub(super) fn went(&mut self, loaded: Loaded, now: Timestamp) {
         let slot = loaded.slot;
-        // Unsubscribed meanwhile: what was joined is left when it is dropped.
+        // If the client has unsubscribed meanwhile, dropping the result leaves the feed.
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
         };
@@ -357,7 +360,7 @@ impl Conn {
             }
             Outcome::Went { frames, next } => (frames, next),
         };
-        // Nothing was sent yet, and nobody tells the feed of an old table or permit what follows.
+        // Nothing has been sent yet, and a feed with an outdated schema or policy filter receives no further changes.
         if let (State::Beginning { resync, .. }, Some(membership)) = (&sub.state, &sub.membership)
             && (!membership.feed.is_current(&self.live.catalog()) || membership.feed.is_outdated())
         {
@@ -432,7 +435,7 @@ impl Conn {
         }
     }
 
-    /// For changes of which none could say that it was the last.
+    /// Sends a `commit` message if no change could be marked as the last of its commit.
     fn end_commit(&mut self, slot: Slot) {
         if let Some(sub) = self.subscriptions.get(slot)
             && std::mem::take(&mut sub.owes_commit)
@@ -443,7 +446,7 @@ impl Conn {
         }
     }
 
-    /// A change of the feed that the subscription belongs to.
+    /// Handles a change from the subscription's feed.
     pub(super) fn changed(&mut self, slot: Slot, change: Arc<Routed>, now: Timestamp) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
@@ -452,7 +455,7 @@ impl Conn {
             State::Beginning { kept, .. } | State::Reading(kept) | State::Waiting { kept, .. } => {
                 kept.push(change, self.options.waiting);
             }
-            // Read from storage when the client goes on.
+            // The change is read from storage when the client continues.
             State::Stalled { .. } => {}
             State::Live { after } => {
                 if change.seq() <= *after {
@@ -490,7 +493,7 @@ impl Conn {
         });
     }
 
-    /// Moves rows through a window and tells its client. `more`: changes of the same commit follow.
+    /// Updates a window and sends its changes to the client. `more` is true if changes of the same commit follow.
     fn shift_window(
         &mut self,
         slot: Slot,
@@ -551,7 +554,7 @@ impl Conn {
         self.load(slot, work, now);
     }
 
-    /// Changes were left out: they are read from storage, after the last one that was sent (I7).
+    /// Handles dropped changes by reading them from storage, starting after the last one that was sent (I7).
     pub(super) fn overflowed(&mut self, slot: Slot, now: Timestamp) {
         let Some(sub) = self.subscriptions.get(slot) else {
             return;
@@ -589,17 +592,19 @@ impl Conn {
         self.load(slot, work, now);
     }
 
-    /// A feed ended with ALTER or DROP. A subscription that begins may have left it for one of the new table by itself.
+    /// Handles a feed that was closed by ALTER or DROP. A starting subscription may already have moved to a feed of the
+    /// new table version.
     pub(super) fn table_changed(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
         let membership = sub.and_then(|sub| sub.membership.as_ref());
-        // The catalog was public before the feed ended.
+        // The new catalog was published before the feed was closed.
         if membership.is_some_and(|membership| !membership.feed.is_current(&self.live.catalog())) {
             self.schema_changed(slot, now);
         }
     }
 
-    /// A feed ended with a change of its user's memberships. A load of it ends too: its snapshot has the rows of before.
+    /// Handles a feed that was closed because its user's memberships changed. A load in progress is abandoned too,
+    /// because its snapshot has the rows that were visible before.
     pub(super) fn rights_changed(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
         let membership = sub.and_then(|sub| sub.membership.as_ref());
@@ -608,7 +613,7 @@ impl Conn {
         }
     }
 
-    /// Whoever begins anew learns whether it was ALTER or DROP.
+    /// Resyncs the subscription after an ALTER, or fails it if the table was dropped or is no longer readable.
     fn schema_changed(&mut self, slot: Slot, now: Timestamp) {
         let sub = self.subscriptions.get(slot);
         let lost = sub

@@ -1,5 +1,5 @@
-//! From a room to the feeds of its members that ask for all of their rooms. A user stands under each room once, however many
-//! such feeds that user has.
+//! Indexes feeds by the values that their policy filter allows. For example, it maps a chat room to the feeds of those
+//! members who subscribe to all of their rooms. A user is listed once per value, however many such feeds the user has.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -10,23 +10,23 @@ use kalam_model::Permit;
 use super::{EqualColumn, ValueHash};
 use crate::live::feed::Feed;
 
-/// A column with one of its values: a room.
+/// A column and one of its values, such as the id of a chat room.
 pub(super) type Room = (EqualColumn, ValueHash);
 
-/// The address of a permit, which its feeds keep alive.
+/// The address of a policy filter, which its feeds keep alive.
 type PermitId = usize;
 
-/// The feeds of one slice that are found by their permits.
+/// The feeds of one slice that are indexed by their policy filters.
 #[derive(Default)]
 pub(super) struct Audiences {
     feeds: HashMap<PermitId, Vec<Arc<Feed>>>,
     members: HashMap<Room, Vec<PermitId>>,
-    /// Each column of those rooms, with how many of them it has.
+    /// The indexed columns, each with its number of indexed values.
     columns: BTreeMap<EqualColumn, usize>,
 }
 
 impl Audiences {
-    /// `rooms` gives those of the permit, each once.
+    /// Adds a feed. `allowed` returns the distinct values that its policy filter lists.
     pub(super) fn insert(
         &mut self,
         feed: &Arc<Feed>,
@@ -66,7 +66,8 @@ impl Audiences {
         self.columns.retain(|_, rooms| *rooms > 0);
     }
 
-    /// Calls `visit` with each feed of the members of a row's rooms, once. `value_in` gives the row's value in a column.
+    /// Calls `visit` once for each feed whose policy filter lists one of a row's values. `value_in` returns the row's
+    /// value in a column.
     pub(super) fn candidates(
         &self,
         value_in: impl Fn(EqualColumn) -> Option<ValueHash>,
@@ -85,7 +86,7 @@ impl Audiences {
     }
 }
 
-/// Takes an item out of its list, and the list out of the map if nothing is left. True in that case.
+/// Removes an item from its list, and removes the list from the map if it is then empty. Returns true in that case.
 pub(super) fn take_from<K: Eq + std::hash::Hash, T>(
     lists: &mut HashMap<K, Vec<T>>,
     key: K,

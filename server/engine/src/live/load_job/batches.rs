@@ -11,13 +11,13 @@ use crate::live::limit_window::{Placed, Window};
 use crate::live::resume::cannot_resume;
 use crate::live::row_loader::{Interleaving, Load, Rest};
 
-/// Rows of a batch that a client may ask for.
+/// The largest batch size that a client may request.
 const BATCH_ROWS_MAX: u32 = 10_000;
 
 const RIGHTS_CHANGED: Progress = (Vec::new(), Next::Anew(ResyncReason::RightsChanged));
 
 impl Context<'_> {
-    /// A load does not outlast the rights that it began with.
+    /// Reads the next batch, unless the user's permissions have changed since the load started.
     pub(super) fn next_batch(
         &self,
         subscriber: &Subscriber,
@@ -69,7 +69,8 @@ impl Context<'_> {
         batch_num: u32,
     ) -> Result<Progress, Refusal> {
         let view = self.view(feed)?;
-        // With an order of its own a load stays as old as it was, and is resumed from when it is complete.
+        // An ordered load keeps its original snapshot seq. The subscription resumes from that seq once the load is
+        // complete.
         if rest.ordered.is_none()
             && let Some(reason) = cannot_resume(feed, &view, rest.deletes_after)?
         {
@@ -82,8 +83,8 @@ impl Context<'_> {
         self.batch(subscriber, feed, Box::new(load), batch_num)
     }
 
-    /// Changed rows are sent as inserts, which the receiver puts in the place of what it has. Each step has a snapshot of
-    /// its own: nobody knows how long the receiver takes for it.
+    /// Reads one batch of missed changes. Changed rows are sent as inserts, which replace the client's version. Each
+    /// batch uses a new snapshot, because the client may take any time to receive it.
     pub(super) fn catch_up(
         &self,
         subscriber: &Subscriber,
@@ -138,7 +139,7 @@ impl Context<'_> {
         shown: &[Placed],
     ) -> Result<Progress, Refusal> {
         let view = self.view(feed)?;
-        // Rows of a schema that the feed does not know would be taken for damaged ones.
+        // Rows with a schema that the feed does not know would be reported as corrupt.
         if !feed.is_current(&self.live.catalog()) {
             return Ok((Vec::new(), Next::Anew(ResyncReason::SchemaChanged)));
         }

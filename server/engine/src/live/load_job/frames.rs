@@ -71,7 +71,8 @@ impl Context<'_> {
         self.change(subscriber, &parts)
     }
 
-    /// What is read from storage is complete only with the last batch of its load, or with a `commit`.
+    /// Encodes a change that was read from storage. It is marked as incomplete, because the client's rows are
+    /// consistent only after the last batch or a `commit` message.
     pub(super) fn change(&self, subscriber: &Subscriber, parts: &ChangeParts<'_>) -> Frame {
         let protocol = &self.client.protocol;
         change_frame(

@@ -46,8 +46,9 @@ impl Context<'_> {
         loop {
             let membership = self.join(&request, &parsed, params, &subscriber)?;
             let view = self.view(&membership.feed)?;
-            // Nobody tells a feed that joined after the hub had ended those of an altered table. The table's catalog
-            // was public before that, and also before any row of the new schema was written.
+            // A feed that is created after the outdated feeds of an altered table were closed gets no notification. The
+            // catalog reveals that case: it is published before they are closed, and before any row of the new schema
+            // is written.
             if membership.feed.is_current(&self.live.catalog())
                 && self.has_rights(&membership.feed, &view)?
             {
@@ -129,7 +130,7 @@ impl Context<'_> {
             .ok_or_else(|| not_found(parsed))
     }
 
-    /// Options in the message win over those in the SQL, field by field.
+    /// Merges the subscription options. Those in the message take precedence over those in the SQL, field by field.
     fn options(&self, request: &Request, parsed: &Subscription) -> SubscribeOptions {
         let written = parsed.options;
         let mut options = match request.options {
@@ -141,15 +142,15 @@ impl Context<'_> {
             None => written,
         };
         let asked = request.options.is_some() || written != SubscribeOptions::default();
-        // The second generation, which sends no options unless it wants rows.
+        // A client that negotiates a protocol but no features expects no initial rows unless it sends options.
         if !asked && self.client.negotiated && self.client.protocol.features.is_empty() {
             options.last_rows = Some(0);
         }
         options
     }
 
-    /// Two subscriptions share a feed if their text says the same to both. A query that may name the caller is not
-    /// shared between users; in a slice of one user it always may. Nor is one shared between permits.
+    /// Returns the text that decides whether two subscriptions share a feed. A query that may use `CURRENT_USER` is not
+    /// shared between users, and a feed is not shared between different policy filters.
     fn feed_text(&self, request: &Request, viewer: Option<&Viewer>) -> Arc<str> {
         let mut text = String::from(&*request.sql);
         for param in &request.params {
@@ -166,7 +167,7 @@ impl Context<'_> {
         }
     }
 
-    /// Acknowledgement and first rows.
+    /// Builds the acknowledgement and the first batch of rows.
     fn first(
         &self,
         membership: &Membership,
@@ -220,12 +221,12 @@ impl Context<'_> {
             None => Load::all(view)?,
         };
         if from.is_none() {
-            // A window is as many rows as its LIMIT says, whatever the client wants to see at first.
+            // A window always has as many rows as its LIMIT, regardless of `last_rows`.
             if let Some(count) = options.last_rows
                 && !feed.is_window()
             {
                 load.keep_last(feed, count, &self.pace)?;
-                // What the client was not sent yet comes in any case (I6).
+                // Rows that the client has not received yet are always included (I6).
                 let rows_after = &mut load.rest.rows_after;
                 *rows_after = sent.map_or(*rows_after, |sent| sent.min(*rows_after));
             }
@@ -235,7 +236,7 @@ impl Context<'_> {
                 load.order(feed, &self.pace)?;
             }
         }
-        // The acknowledgement says what time it is, and goes out when the rows do.
+        // The acknowledgement carries the server time, so it is built after the rows are read.
         let (batch, next) = self.batch(subscriber, feed, Box::new(load), 0)?;
         frames.push(self.ack(feed, subscriber, BatchControl::new(0, true, None)));
         frames.extend(batch);
@@ -251,7 +252,7 @@ fn table_id(parsed: &Subscription) -> Option<TableId> {
     TableId::new(namespace, &parsed.table.name).ok()
 }
 
-/// The same words for a table that is missing and one that the caller may not see.
+/// Returns the same error for a missing table and for a table that the caller may not read.
 fn not_found(parsed: &Subscription) -> Refusal {
     let namespace = parsed.table.namespace.as_deref();
     let namespace =

@@ -4,7 +4,7 @@ use super::*;
 use crate::live::connection::Output;
 use crate::live::tests::Bench;
 
-/// The job reads the catalog, then waits for the commit under way, which is the ALTER.
+/// The job reads the catalog and then waits for the commit in progress, which is the ALTER.
 #[test]
 fn i6_a_subscription_that_begins_during_alter_hears_what_follows() {
     let mut bench = Bench::new();
@@ -29,7 +29,7 @@ fn i6_a_subscription_that_begins_during_alter_hears_what_follows() {
     client.assert_told(&["1"]);
 }
 
-/// The router may be busy with what came before, for as long as that takes.
+/// The router can be busy with earlier commits for any length of time.
 #[test]
 fn a_changed_account_does_not_wait_for_the_router() {
     let bench = Bench::new();
@@ -57,7 +57,7 @@ fn i7_a_panic_while_routing_costs_a_resume() {
     client.assert_told(&["ack"]);
     let tables = BTreeSet::from([bench.table.number]);
     hub.guard(&tables, || panic!("as this test wants"));
-    // Left out of the queue, and read from storage.
+    // The change is dropped from the queue and read from storage.
     bench.insert([1]);
     client.settle();
     client.assert_told(&["1"]);

@@ -11,7 +11,7 @@ fn rows<const N: usize>(rows: [(i64, i64); N]) -> Vec<Row> {
     rows.into_iter().map(row).collect()
 }
 
-/// The changes as `kind id`, and whether their seqs rise from `after` on.
+/// Formats the changes as `kind id`, and asserts that their seqs increase from `after`.
 fn told(changes: &[Change], mut after: SeqId) -> Vec<String> {
     let id = |row: &Row| format!("{:?}", row.0[0]);
     changes
@@ -46,7 +46,7 @@ fn what_differs_between_two_readings_becomes_changes() {
             .len(),
         0
     );
-    // The clock has not moved: seqs rise all the same.
+    // Seqs increase even though the clock has not advanced.
     let changes = known.read(&table, rows([(4, 40), (2, 21), (3, 30)]), now);
     assert_eq!(
         told(&changes, before.seq),
@@ -58,6 +58,6 @@ fn what_differs_between_two_readings_becomes_changes() {
         now_there,
         rows([(3, 30), (4, 40), (2, 21)]).iter().collect::<Vec<_>>()
     );
-    // Whoever reads rows keeps those that it has.
+    // A reader keeps the rows of its earlier poll.
     assert_eq!(before.rows.len(), 3);
 }

@@ -14,7 +14,7 @@ fn user(name: &str) -> UserId {
     UserId::new(name).unwrap()
 }
 
-/// For how long the address is locked out of the name.
+/// Returns the number of seconds for which the address is locked out of the name.
 fn locked_s(lockout: &Lockout, id: &UserId, from: Network, now: Timestamp) -> Option<u64> {
     match lockout.check(id, from, now) {
         Ok(()) => None,
@@ -74,7 +74,7 @@ fn many_addresses_together_lock_out_those_that_never_signed_in() {
     assert_eq!(locked_s(&lockout, &alice, cafe, at(0)), Some(900));
     assert_eq!(lockout.state(&alice, at(0)).locked_until, Some(at(900)));
     assert_eq!(locked_s(&lockout, &alice, home, at(0)), None);
-    // One more try for all of them.
+    // All of them together get one more attempt.
     assert_eq!(locked_s(&lockout, &alice, cafe, at(900)), None);
     lockout.fail(&alice, address(3), at(900));
     assert_eq!(locked_s(&lockout, &alice, cafe, at(900)), Some(900));

@@ -1,4 +1,4 @@
-//! What an application sees of one live query, and what it may count on.
+//! Checks the events of one live query against the guarantees that an application relies on.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use kalam_model::SeqId;
 
 use super::queries::Query;
 
-/// A subscription whose events the test takes itself.
+/// A subscription whose events the test processes itself.
 pub struct Observer {
     pub id: SubscriptionId,
     pub query: usize,
     pub rows: LiveRows,
-    /// Everything up to here was received.
+    /// The seq up to which everything has been received.
     last: SeqId,
-    /// Seqs of the load under way.
+    /// The load in progress, and the seqs that it has delivered.
     in_load: Option<(Load, BTreeSet<SeqId>)>,
     pub resyncs: Vec<ResyncReason>,
 }
@@ -35,7 +35,7 @@ impl Observer {
         }
     }
 
-    /// Checks that each change comes once and in order (I6).
+    /// Applies an event, and checks that each change arrives once and in order (I6).
     pub fn see(
         &mut self,
         event: SubscriptionEvent,

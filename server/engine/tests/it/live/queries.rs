@@ -1,10 +1,10 @@
-//! The live queries of the simulation, and what each of them gives, worked out without the code under test.
+//! The live queries of the simulation, each with a reference implementation that is independent of the code under test.
 
 use std::cmp::Ordering;
 
 use kalam_model::SeqId;
 
-/// The columns that every table has.
+/// A row, with the columns that all tables have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     pub id: i64,
@@ -12,7 +12,7 @@ pub struct Item {
     pub n: Option<i64>,
 }
 
-/// Tables of the simulation.
+/// The tables of the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
     /// USER
@@ -30,7 +30,7 @@ impl Name {
 type Filter = fn(&Item) -> bool;
 type Order = fn(&Item, &Item) -> Ordering;
 
-/// A query and its meaning.
+/// A query and its reference implementation.
 #[derive(Debug)]
 pub struct Query {
     pub sql: &'static str,
@@ -45,9 +45,10 @@ impl Query {
         self.limit.is_some()
     }
 
-    /// What the query gives: in its order, or by key.
+    /// Returns the expected result, in query order or else by key.
     pub fn result(&self, rows: &[(SeqId, Item)]) -> Vec<Item> {
-        // A key may stand in several rows of a STREAM table: a window counts them all, else the newest is shown.
+        // A key can occur in several rows of a STREAM table. A window counts all of them, and other queries show the
+        // newest.
         let counts_rows = self.table == Name::Events && self.is_window();
         let mut found: Vec<(SeqId, Item)> = Vec::new();
         for (seq, item) in rows.iter().filter(|(_, item)| (self.filter)(item)) {
@@ -62,14 +63,14 @@ impl Query {
         });
         found.truncate(self.limit.unwrap_or(usize::MAX));
         if counts_rows {
-            // Who tells rows apart by seq puts equal ones in that order.
+            // When rows are identified by seq, ties are broken by seq.
             found.sort_by(|(a_seq, a), (b_seq, b)| by_order(a, b).then(a_seq.cmp(b_seq)));
         }
         found.into_iter().map(|(_, item)| item).collect()
     }
 }
 
-/// As SQL: NULL is greater than every value.
+/// Compares by `n` as SQL does, with NULL greater than every value.
 fn by_n(a: &Item, b: &Item) -> Ordering {
     let place = |item: &Item| (item.n.is_none(), item.n);
     place(a).cmp(&place(b))

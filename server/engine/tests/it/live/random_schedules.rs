@@ -1,4 +1,4 @@
-//! Random schedules: what happens, in which order, and what is compared when it is quiet.
+//! Generates and runs random schedules of actions, and compares the results whenever the system is quiescent.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +16,23 @@ use super::queries::{Item, Name, Query, queries};
 use super::simulated_server::{Bug, Tiers, World};
 use crate::support::Random;
 
-/// Schedules that happen to one set of tables, one after the other.
+/// The number of consecutive schedules that run against one simulated server.
 pub const PER_WORLD: u64 = 50;
 
-/// Quiet points of a schedule.
+/// The number of quiescent points in a schedule.
 const ROUNDS: u64 = 3;
 
-/// What happens before each.
+/// The maximum number of actions before each quiescent point.
 const ACTIONS_MAX: u64 = 14;
 
-/// Virtual time that everything has to arrive in.
+/// The virtual time within which all messages must arrive.
 const SETTLE_MS: u64 = 120_000;
 
-/// A client's idea of the server's clock is late by what the acknowledgement took: stalls and delays included.
+/// The maximum lag of a client's estimate of the server clock. It equals the time that the acknowledgement took,
+/// including stalls and delays.
 const CLOCK_LATE_MS_MAX: u64 = 20_000;
 
-/// What has happened in all schedules.
+/// Counts of the events in all schedules.
 #[derive(Debug, Default)]
 pub struct Statistics {
     pub quiet_points: u64,
@@ -45,7 +46,7 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    /// A simulation in which something never happens proves nothing about it.
+    /// Asserts that every type of event occurred, because the simulation proves nothing about one that did not.
     pub fn check_everything_happened(&self) {
         for count in [
             self.writes,
@@ -65,7 +66,7 @@ impl Statistics {
     }
 }
 
-/// Worlds one after the other, each with its schedules.
+/// A series of simulated servers, each of which runs its schedules.
 pub struct Worlds {
     first_seed: u64,
     bug: Option<Bug>,
@@ -83,7 +84,7 @@ impl Worlds {
         }
     }
 
-    /// The first failure, with the seed of its world.
+    /// Runs the schedules. Returns the first failure, with the seed of its server.
     pub fn run(&mut self, schedules: u64) -> Result<(), String> {
         for number in 0..schedules.div_ceil(PER_WORLD) {
             let seed = self.first_seed + number;
@@ -100,12 +101,13 @@ impl Worlds {
     }
 }
 
-/// Whether the session or the test keeps the rows.
+/// A subscription whose rows are maintained by either the session or the test.
 enum Shown {
     BySession { id: SubscriptionId, query: usize },
     ByTest(Box<Observer>),
 }
 
+/// One running schedule.
 struct Run<'a> {
     wire: Wire<World>,
     random: Random,
@@ -190,7 +192,7 @@ impl<'a> Run<'a> {
         let batch_size = 1 + u32::try_from(self.random.below(5)).unwrap();
         subscribe.options = SubscribeOptions {
             batch_size: Some(batch_size),
-            // A window is as many rows as it says, whatever that is.
+            // A window has as many rows as its LIMIT, regardless of this option.
             last_rows: self.queries[query].is_window().then_some(1),
             ..SubscribeOptions::default()
         };
@@ -231,7 +233,7 @@ impl<'a> Run<'a> {
         let name = Name::ALL[usize::try_from(self.random.below(3)).unwrap()];
         match self.random.below(100) {
             0..60 => {
-                // Now and then more than a queue holds.
+                // Occasionally writes more than a queue holds.
                 let times = if self.random.below(8) == 0 { 12 } else { 1 };
                 for _ in 0..times {
                     let changes = 1 + self.random.below(3);
@@ -271,7 +273,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Takes in what the application was told.
+    /// Processes the events that the application has received.
     fn see(&mut self) -> Result<(), String> {
         let now = self.wire.now();
         for event in self.wire.take_events() {
@@ -312,7 +314,7 @@ impl<'a> Run<'a> {
                 self.rows(shown)
                     .is_some_and(|rows| rows.status() == LiveStatus::Live)
             });
-            // In the last millisecond of a row it has ended for the client, and not yet for the server.
+            // In a row's last millisecond, it has expired on the client but not yet on the server.
             let now = self.wire.now();
             let visible = |at| self.wire.peer.rows(Name::Events, at, 0).len();
             let steady = visible(now) == visible(now.plus_ms(1));
@@ -360,7 +362,7 @@ impl<'a> Run<'a> {
         self.check_resyncs()
     }
 
-    /// Each resync has a reason that has happened.
+    /// Checks that the reason for each resync actually occurred.
     fn check_resyncs(&mut self) -> Result<(), String> {
         for shown in &mut self.shown {
             let Shown::ByTest(observer) = shown else {
@@ -374,7 +376,8 @@ impl<'a> Run<'a> {
                     .filter(|seen| **seen == reason)
                     .count()
             };
-            // Also one that happened before: a load that was cut goes on after its last row, however old that is.
+            // An earlier event counts too, because an interrupted load resumes after its last row, however old that row
+            // is.
             let (alters, purges) = self.wire.peer.history(query.table);
             let has_reason = (count(ResyncReason::SchemaChanged) == 0 || alters > 0)
                 && (count(ResyncReason::BelowResumeFloor) == 0 || purges > 0)
@@ -404,8 +407,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Leaves out what a clock that is late still shows: events that expired, of keys that have no younger one. Deletes it
-/// must have seen.
+/// Removes the rows that are visible only because the client's clock lags: expired events whose key has no newer event.
+/// Deleted rows must already be gone.
 fn without_expired(
     world: &World,
     query: &Query,

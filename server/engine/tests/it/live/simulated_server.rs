@@ -1,5 +1,4 @@
-//! The server's side: tables in a store in memory, what is committed to them, and connections whose jobs and answers
-//! take their time.
+//! The simulated server: an in-memory database, and connections whose jobs and responses are randomly delayed.
 
 mod segments;
 
@@ -29,10 +28,10 @@ use crate::support::{
     Random, START_MS, alice, altered, ready_indexes, rows_at, table_def, table_write, user, write,
 };
 
-/// Lifetime of an event.
+/// The TTL of the STREAM table.
 const TTL_SECONDS: u32 = 5;
 
-/// Bounds that a few writes reach.
+/// Limits that are small enough for a few writes to reach.
 const OPTIONS: ConnOptions = ConnOptions {
     auth_timeout_ms: 3_000,
     subscriptions_max: 100,
@@ -47,32 +46,33 @@ const OPTIONS: ConnOptions = ConnOptions {
     },
 };
 
-/// What is done wrong on purpose.
+/// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     PublishBeforeCommit,
-    /// Deletes are left out of what was missed.
+    /// Deletes are omitted from the missed changes.
     LostDeleteOnResume,
-    /// A load says that it goes one further than it does.
+    /// A load reports a seq that is one too high.
     SnapshotOffByOne,
-    /// What did not fit into the queue is not read from storage.
+    /// Changes that did not fit into the queue are not read from storage.
     DropOnOverflow,
-    /// A row that does not match any more is no change.
+    /// An update that moves a row out of the filter is not sent.
     NewRowOnly,
 }
 
-/// Whether rows go into segments.
+/// Whether rows are flushed into segments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Tiers {
     Hot,
     HotAndCold,
 }
 
+/// A server that runs on the simulation's virtual clock.
 pub struct World {
     tiers: Tiers,
-    /// What the USER and the SHARED table must hold.
+    /// The expected contents of the USER table and the SHARED table.
     model: BTreeMap<Name, BTreeMap<SeqId, Row>>,
-    /// Segments that are being made, with the rows of their beginning.
+    /// The segments that are being written, each with the snapshot from its start.
     begun: BTreeMap<Name, (Begun, Snapshot)>,
     pub store: Store,
     applier: Applier,
@@ -80,13 +80,13 @@ pub struct World {
     options: Arc<ConnOptions>,
     connections: BTreeMap<ConnectionId, Connection>,
     tables: BTreeMap<Name, TableNumber>,
-    /// How often each was altered, and its tombstones purged.
+    /// The number of ALTERs and of tombstone purges per table.
     history: BTreeMap<Name, (u64, u64)>,
-    /// When the session's clock began.
+    /// The server time at which the session's clock started.
     base: Timestamp,
     random: Random,
     bug: Option<Bug>,
-    /// How long jobs may take.
+    /// The maximum delay of a job.
     pub delay_ms_max: u64,
     pub overflows: u64,
 }
@@ -95,7 +95,7 @@ struct Connection {
     conn: Conn,
     jobs: Vec<Job>,
     ready: Vec<PeerOutput>,
-    /// Its socket takes nothing before this.
+    /// The time until which the socket accepts no data.
     stalled_until: Millis,
     closed: bool,
 }
@@ -111,7 +111,7 @@ enum Step {
     Give(Loaded),
 }
 
-/// Where an output comes from.
+/// The input that caused an output.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cause {
     Message,
@@ -184,7 +184,7 @@ impl World {
         world
     }
 
-    /// A session's clock begins at 0: the world's goes on from where it is.
+    /// Starts a new session. Its clock starts at 0, while the server's clock continues.
     pub fn begin(&mut self, elapsed: Millis) {
         self.connections.clear();
         self.base = self.time(elapsed).plus_ms(1);
@@ -195,7 +195,7 @@ impl World {
         self.base.plus_ms(now.0)
     }
 
-    /// A definition in both groups, in one commit.
+    /// Applies a table definition to both groups in one commit.
     fn define(&mut self, command: Command) -> TableNumber {
         let live = Arc::clone(&self.live);
         let guard = live.begin_commit(&mut self.applier);
@@ -235,7 +235,7 @@ impl World {
         self.live.committed(effects);
     }
 
-    /// Every job that waits, whenever it was to run.
+    /// Runs all pending jobs, regardless of when they are due.
     fn run_everything(&mut self, now: Millis) {
         let connections: Vec<ConnectionId> = self.connections.keys().copied().collect();
         for connection in connections {
@@ -260,7 +260,7 @@ impl World {
         }
     }
 
-    /// The visible rows, in commit order, to a clock that is late.
+    /// Returns the rows in commit order that are visible to a clock that lags by `late_ms`.
     pub fn rows(&self, name: Name, now: Millis, late_ms: u64) -> Vec<(SeqId, Item)> {
         if let Some(rows) = self.model.get(&name) {
             return rows.iter().map(|(seq, row)| (*seq, item(row))).collect();
@@ -274,7 +274,7 @@ impl World {
         events.iter().map(|(seq, row)| (*seq, item(row))).collect()
     }
 
-    /// One command with a few changes of one table.
+    /// Commits one command with a few changes to one table.
     pub fn write(&mut self, name: Name, changes: u64, now: Millis) {
         let table = self.table(name);
         let present = self.rows(name, now, 0);
@@ -323,7 +323,7 @@ impl World {
         Row(values)
     }
 
-    /// How often a table was altered, and its tombstones purged.
+    /// Returns the number of ALTERs and of tombstone purges of a table.
     pub fn history(&self, name: Name) -> (u64, u64) {
         self.history.get(&name).copied().unwrap_or_default()
     }
@@ -344,7 +344,8 @@ impl World {
         self.define(Command::Meta(MetaCommand::AlterTable { table }));
     }
 
-    /// Forgets every delete of a table; of events only those that have ended, also to a clock that is late.
+    /// Purges all tombstones of a table. For the STREAM table, it purges only those that have expired even for a
+    /// lagging clock.
     pub fn purge(&mut self, name: Name, now: Millis, late_ms: u64) {
         self.history.entry(name).or_default().1 += 1;
         let below = match name {
@@ -359,7 +360,7 @@ impl World {
         self.commit(vec![purge], now);
     }
 
-    /// Every connection is gone, and everything in memory.
+    /// Closes all connections and discards all in-memory state.
     pub fn restart(&mut self) {
         for link in self.connections.values_mut() {
             link.close(1_001, "restart");
@@ -370,7 +371,7 @@ impl World {
         self.connections.retain(|_, link| link.closed);
     }
 
-    /// The sockets take nothing for a while.
+    /// Makes all sockets accept no data until the given time.
     pub fn stall(&mut self, until: Millis) {
         for link in self.connections.values_mut() {
             link.stalled_until = until;
@@ -383,7 +384,7 @@ impl World {
             .any(|link| !link.jobs.is_empty() || !link.ready.is_empty())
     }
 
-    /// What is due on one connection.
+    /// Runs the work that is due on one connection.
     fn step(&mut self, connection: ConnectionId, now: Millis) {
         let Some(link) = self.connections.get_mut(&connection) else {
             return;
@@ -398,7 +399,7 @@ impl World {
         self.step_on(connection, now);
     }
 
-    /// One job goes on.
+    /// Advances one job.
     fn work(&mut self, connection: ConnectionId, job: Job, now: Millis) {
         let time = self.time(now);
         let Some(link) = self.connections.get_mut(&connection) else {
@@ -459,7 +460,7 @@ impl World {
                 Output::Query(Query { id, .. }) | Output::RefuseQuery { id, .. } => {
                     panic!("nobody asked: {id}")
                 }
-                // Answered by the peer's socket without its knowledge.
+                // The client's socket responds to a ping without involving the client.
                 Output::Ping => link.conn.heard(time),
                 Output::Close { code, reason } => link.close(code, &reason),
             }
@@ -500,7 +501,7 @@ fn item(row: &Row) -> Item {
     }
 }
 
-/// The frame as a server with that bug would send it.
+/// Returns the frame as a server with the injected bug would send it.
 fn distorted(frame: Frame, cause: Cause, bug: Option<Bug>) -> Option<Frame> {
     let Some(bug) = bug else { return Some(frame) };
     let Ok(mut message) = decode_server(&frame, Serialization::Json) else {

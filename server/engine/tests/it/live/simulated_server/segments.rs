@@ -1,4 +1,5 @@
-//! Flushes and compactions of random ranges, each begun and added at different times, and the model that says what must stay.
+//! Simulates flushes and compactions of random ranges, each started and completed at different times. It also maintains
+//! the model of the rows that they must preserve.
 
 use kalam_link_core::time::Millis;
 use kalam_model::{Command, Mutation, SeqId, SeqRange, TableWrite, Timestamp};
@@ -9,7 +10,7 @@ use super::{Name, Tiers, World};
 use crate::support::{add_segment, rows};
 
 impl World {
-    /// Puts a write into the model, and gives it what it has to carry of cold rows.
+    /// Applies a write to the model, and adds the old cold rows that the write must include.
     pub(super) fn foresee(&mut self, name: Name, write: &mut TableWrite, time: Timestamp) {
         let table = self.table(name);
         let Some(model) = self.model.get_mut(&name) else {
@@ -43,7 +44,7 @@ impl World {
         }
     }
 
-    /// Perhaps one step of making a segment; says how many were added.
+    /// Randomly runs one step of writing a segment. Returns the number of segments added.
     pub fn work_on_segments(&mut self, now: Millis) -> u64 {
         if self.tiers == Tiers::Hot || self.random.below(2) == 0 {
             return 0;
@@ -84,7 +85,7 @@ impl World {
         added
     }
 
-    /// Some neighbouring segments, the oldest hot rows, or both.
+    /// Picks a range of adjacent segments, the oldest hot rows, or both.
     fn some_range(&mut self, name: Name, slice: &Slice) -> SeqRange {
         let Summary { segments, hot, .. } = Summary::of(&self.store.snapshot(), slice).unwrap();
         let mut parts = Vec::from_iter(segments.iter().map(|(segment, _)| segment.seqs));
