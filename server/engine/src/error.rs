@@ -11,25 +11,25 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] kalam_store::Error),
     /// A commit or fsync failed. No writes are accepted until the server is restarted (I12).
-    #[error("the storage does not accept writes: {reason}")]
+    #[error("the storage is not accepting writes: {reason}")]
     StorageUnavailable { reason: String },
     #[error(
-        "the disk is full: nothing is written until there is room and the server is started again"
+        "the disk is full: writes are rejected until space is freed and the server is restarted"
     )]
     DiskFull,
-    #[error("the server is stopping")]
+    #[error("the server is shutting down")]
     ShuttingDown,
-    #[error("a thread of the engine could not be started")]
+    #[error("could not start an engine thread")]
     Thread(#[source] std::io::Error),
-    #[error("a command for {0:?} was sent to another group")]
+    #[error("a command was sent to the wrong group: {0:?}")]
     WrongGroup(kalam_model::GroupId),
-    #[error("the statement writes {bytes} bytes, one statement may write {bytes_max}")]
+    #[error("the statement writes {bytes} bytes, which exceeds the limit of {bytes_max}")]
     StatementTooLarge { bytes: usize, bytes_max: usize },
     /// A concurrent write committed first. Read again and retry.
-    #[error("changed by another request meanwhile")]
+    #[error("conflict with a concurrent change by another request")]
     Conflict,
     /// A bug: this command cannot have this result.
-    #[error("unexpected answer of a command: {0:?}")]
+    #[error("unexpected command result: {0:?}")]
     UnexpectedAnswer(Box<Applied>),
 
     #[error("{kind} '{name}' already exists")]
@@ -37,7 +37,7 @@ pub enum Error {
     #[error("{kind} not found: `{name}`")]
     NotFound { kind: &'static str, name: String },
     #[error(
-        "an account keeps at most {} queries, with {} bytes together",
+        "an account can store at most {} queries, with a total size of {} bytes",
         QueryList::ENTRIES_MAX,
         QueryList::BYTES_MAX
     )]
@@ -57,10 +57,12 @@ pub enum Error {
         kalam_store::index::VALUES_BYTES_MAX
     )]
     ValuesTooLong { index: String },
-    #[error("policy '{policy}' on `{table}` needs what this would change or drop")]
+    #[error(
+        "policy '{policy}' on `{table}` depends on an object that this statement would change or drop"
+    )]
     NeededByPolicy { policy: String, table: TableId },
     #[error(
-        "a policy finds more than {} memberships of this user in one table",
+        "a policy subquery returns more than {} rows for this user",
         kalam_store::LISTED_ROWS_MAX
     )]
     TooManyMemberships,
@@ -77,7 +79,7 @@ pub enum Error {
         "ALLOW IMPERSONATION and DENY IMPERSONATION apply only to role service, not to role {0}"
     )]
     ImpersonationNeedsService(Role),
-    #[error("a socket has at most {max} CONSUMEs that wait")]
+    #[error("a connection can have at most {max} waiting CONSUME statements")]
     TooManyWaits { max: usize },
 
     #[error("storage '{id}' is in use: {by}")]
@@ -88,44 +90,42 @@ pub enum Error {
     NotDamaged(String),
     #[error("job not found: `{0}`")]
     JobNotFound(String),
-    #[error("job '{0}' has ended")]
+    #[error("job '{0}' has already finished")]
     JobEnded(String),
-    #[error("too many jobs are waiting")]
+    #[error("too many jobs are queued")]
     TooManyJobs,
     #[error("internal error: the job panicked")]
     JobPanicked,
 
     #[error("user not found: `{0}`")]
     UserNotFound(UserId),
-    #[error(
-        "user '{0}' already exists; its name stays taken after a drop, RESTORE USER brings it back"
-    )]
+    #[error("user '{0}' already exists as a dropped user, which RESTORE USER can restore")]
     UserDeleted(UserId),
     #[error("user '{0}' is not deleted")]
     UserNotDeleted(UserId),
-    #[error("user '{0}' cannot be restored: the grace period has ended and the rows are gone")]
+    #[error("user '{0}' cannot be restored: the grace period has expired and its rows were purged")]
     UserPurged(UserId),
-    #[error("user 'root' keeps the role system and cannot be dropped")]
+    #[error("user 'root' must keep the role system and cannot be dropped")]
     RootRequired,
-    #[error("user 'root' keeps a password: it must be able to sign in without a provider")]
+    #[error("user 'root' must keep a password, so that it can sign in without an OIDC provider")]
     RootKeepsPassword,
     #[error(
-        "the identity needs \"issuer\" and \"subject\", each a text of 1 to {} bytes",
+        "the identity needs \"issuer\" and \"subject\", each a string of 1 to {} bytes",
         ProviderLink::TEXT_BYTES_MAX
     )]
     InvalidIdentity,
     #[error("an account with this issuer and subject already exists: '{user}'")]
     SubjectTaken { user: String },
-    #[error("a server keeps at most {} API keys: drop one", ApiKey::COUNT_MAX)]
+    #[error("a server can have at most {} API keys", ApiKey::COUNT_MAX)]
     TooManyApiKeys,
-    #[error("the time after EXPIRES has passed")]
+    #[error("the EXPIRES time is in the past")]
     ExpiryPassed,
     /// The key does not exist, was dropped or has the wrong secret. The error deliberately does not say which.
     #[error("invalid API key")]
     InvalidApiKey,
     #[error("the API key has expired")]
     ApiKeyExpired,
-    #[error("the API key has ended, because its account has changed: make a new one")]
+    #[error("the API key was revoked because its account has changed: create a new one")]
     ApiKeyEnded,
     #[error("weak password: {reason}")]
     WeakPassword { reason: &'static str },
@@ -135,11 +135,11 @@ pub enum Error {
     InvalidCredentials,
     #[error("too many failed logins: try again in {retry_after_s} s")]
     AccountLocked { retry_after_s: u64 },
-    #[error("too many logins at a time: try again in {retry_after_s} s")]
+    #[error("too many concurrent logins: try again in {retry_after_s} s")]
     TooManyLogins { retry_after_s: u64 },
-    #[error("the refresh token has ended, was used before or was revoked")]
+    #[error("the refresh token has expired, was already used or was revoked")]
     InvalidRefreshToken,
-    #[error("no random numbers from the system")]
+    #[error("could not get random numbers from the operating system")]
     Random,
     #[error("hashing a password failed: {reason}")]
     PasswordHash { reason: String },

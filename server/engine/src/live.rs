@@ -155,7 +155,7 @@ impl Live {
         (!readable).then(|| {
             (
                 LiveErrorCode::Unauthorized,
-                format!("no permission to read `{id}` any more"),
+                format!("permission to read `{id}` was revoked"),
             )
         })
     }

@@ -117,7 +117,7 @@ impl Drop for Presence {
                     match delete(&engine, &inserted, seqs).await {
                         Ok(()) | Err(Error::ShuttingDown) => {}
                         Err(error) => {
-                            tracing::warn!(%error, "rows of a closed socket stay until they expire")
+                            tracing::warn!(%error, "could not delete the presence rows of a closed connection, so they remain until they expire")
                         }
                     }
                 }

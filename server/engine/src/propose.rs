@@ -89,7 +89,7 @@ impl Health {
         let mut state = self.state.write();
         if matches!(*state, State::Accepting | State::Closing) {
             let cause = std::error::Error::source(error).map(ToString::to_string);
-            tracing::error!(%error, cause, "the storage failed: no more writes are accepted");
+            tracing::error!(%error, cause, "storage failure: the server no longer accepts writes");
             *state = match error {
                 kalam_store::Error::DiskFull(_) => State::DiskFull,
                 other => State::Failed {

@@ -473,7 +473,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn root() -> UserId {
-    UserId::new(ROOT).expect("`root` is a sound name")
+    UserId::new(ROOT).expect("`root` is a valid user name")
 }
 
 fn require_service(role: Role) -> Result<(), Error> {

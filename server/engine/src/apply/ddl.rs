@@ -89,8 +89,7 @@ impl Applier {
             .into());
         }
         let number = meta::next_number(batch, meta::TABLE_COUNTER)?;
-        table.number =
-            TableNumber(u32::try_from(number).expect("nobody makes four billion tables"));
+        table.number = TableNumber(u32::try_from(number).expect("table numbers fit into 32 bits"));
         store_table(batch, &table);
         self.change_catalog().put_table_version(table.clone());
         Ok(Applied::Table(table))

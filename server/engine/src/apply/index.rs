@@ -34,8 +34,7 @@ impl Applier {
             return Err(Rejection::Exists { name: index.name }.into());
         }
         let number = meta::next_number(batch, meta::TABLE_COUNTER)?;
-        index.number =
-            IndexNumber(u32::try_from(number).expect("nobody makes four billion indexes"));
+        index.number = IndexNumber(u32::try_from(number).expect("index numbers fit into 32 bits"));
         batch.use_indexes()?;
         meta::INDEXES.put(batch, &(table, index.number), &index);
         self.effects.has_index_work = true;

@@ -35,7 +35,7 @@ impl Applier {
             None if def.revision == 1 => {
                 let number = meta::next_number(batch, topic::TOPIC_COUNTER)?;
                 def.number =
-                    TopicNumber(u32::try_from(number).expect("nobody makes four billion topics"));
+                    TopicNumber(u32::try_from(number).expect("topic numbers fit into 32 bits"));
             }
             Some(_) if def.revision == 1 => {
                 let name = def.id.to_string();

@@ -95,7 +95,7 @@ impl Tap {
         let bind = |condition: &str| {
             bind_condition(condition, table)
                 .inspect_err(|error| {
-                    tracing::error!(%error, topic = %topic.id, "a source keeps every change: its WHERE does not fit its table");
+                    tracing::error!(%error, topic = %topic.id, "the WHERE clause of a topic source is invalid for its table, so every change is published");
                 })
                 .ok()
         };
@@ -246,6 +246,6 @@ impl Object {
 
     fn end(mut self) -> String {
         self.0.push(b'}');
-        String::from_utf8(self.0).expect("JSON is text")
+        String::from_utf8(self.0).expect("JSON is valid UTF-8")
     }
 }

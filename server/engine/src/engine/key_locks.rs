@@ -47,7 +47,10 @@ impl KeyLocks {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "only the low bits count")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "only the low bits are used"
+)]
 fn stripe(slice: &Slice, key: &RowKey) -> usize {
     let mut hasher = DefaultHasher::new();
     slice.prefix().hash(&mut hasher);

@@ -155,7 +155,7 @@ impl ColdTier {
         }
         wake(&self.requests);
         if thread.join().is_err() {
-            tracing::error!("the thread of the cold tier panicked");
+            tracing::error!("the cold tier thread panicked");
         }
         self.jobs.fail_unfinished(&Error::ShuttingDown);
     }

@@ -100,7 +100,7 @@ impl Indexer {
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread of the indexes panicked");
+            tracing::error!("the index thread panicked");
         }
     }
 }
@@ -114,7 +114,7 @@ impl Worker {
                 .and_then(|()| self.sweep_if_rested(&mut rested_at));
             let mut sleep = worked.unwrap_or_else(|error| {
                 if self.check_open().is_ok() {
-                    tracing::warn!(%error, "work on an index failed; it is tried again");
+                    tracing::warn!(%error, "index maintenance failed and will be retried");
                 }
                 RETRY_AFTER
             });

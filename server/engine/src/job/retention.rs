@@ -82,7 +82,7 @@ impl Retention {
             .spawn(move || {
                 while !thread_stop.wait() {
                     if let Err(error) = thread_job.lock().run(Timestamp::now().unix_ms()) {
-                        tracing::warn!(%error, "retention was not applied; it is tried again");
+                        tracing::warn!(%error, "the retention job failed and will be retried");
                     }
                 }
             })

@@ -236,7 +236,7 @@ impl Conn {
     /// Rejects a message that exceeds the rate limit. If it has an id, the error carries that id, so that the client's
     /// other queries and subscriptions are unaffected.
     fn refuse_message(&mut self, message: ClientMessage) {
-        const TOO_MANY: &str = "too many messages a second";
+        const TOO_MANY: &str = "too many messages per second";
         let about = match message {
             ClientMessage::Query(query) => {
                 let error = ServerError::new(ErrorCode::RateLimitExceeded, TOO_MANY);
@@ -301,7 +301,7 @@ impl Conn {
             }
             _ => {
                 self.error(ABOUT_PROTOCOL, LiveErrorCode::Protocol, &error.to_string());
-                self.close(close::PROTOCOL, "not a message of the protocol");
+                self.close(close::PROTOCOL, "invalid protocol message");
             }
         }
     }
@@ -338,7 +338,9 @@ impl Conn {
                         self.output.push_back(Output::Recheck(caller.user.clone()));
                     }
                 }
-                Event::SessionKilled => return self.close(close::POLICY, "ended by KILL SESSION"),
+                Event::SessionKilled => {
+                    return self.close(close::POLICY, "terminated by KILL SESSION");
+                }
                 Event::Change { slot, change } => self.changed(slot, change, now),
                 Event::Overflow { slot } => self.overflowed(slot, now),
                 Event::TableChanged { slot } => self.table_changed(slot, now),
@@ -346,7 +348,7 @@ impl Conn {
                 Event::Killed { slot } => self.end(
                     slot,
                     LiveErrorCode::SubscriptionKilled,
-                    "ended by KILL LIVE QUERY",
+                    "terminated by KILL LIVE QUERY",
                 ),
             }
         }
@@ -368,7 +370,7 @@ impl Conn {
         let since_ms = |then: Timestamp| now.unix_ms().saturating_sub(then.unix_ms());
         match self.pinged_at {
             Some(pinged_at) if since_ms(pinged_at) >= self.options.ping_timeout_ms => {
-                self.close(close::POLICY, "nothing heard from the peer");
+                self.close(close::POLICY, "ping timeout");
             }
             None if since_ms(self.heard_at) >= self.options.ping_after_ms => {
                 self.pinged_at = Some(now);

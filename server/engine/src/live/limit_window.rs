@@ -26,7 +26,7 @@ pub fn check_limit(query: &LiveQuery) -> Result<Option<u16>, kalam_sql::Error> {
     match u16::try_from(limit) {
         Ok(limit) if limit <= WINDOW_ROWS_MAX => Ok(Some(limit)),
         _ => Err(kalam_sql::Error::Invalid {
-            message: format!("LIMIT of a subscription is at most {WINDOW_ROWS_MAX}"),
+            message: format!("the LIMIT of a subscription must be at most {WINDOW_ROWS_MAX}"),
             hint: None,
         }),
     }

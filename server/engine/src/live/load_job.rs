@@ -159,7 +159,7 @@ impl From<LoadError> for Refusal {
                 ErrorCode::InternalError | ErrorCode::DataCorrupt
             )
         {
-            tracing::error!(error = %cause, "rows of a subscription could not be read");
+            tracing::error!(error = %cause, "could not read the rows of a subscription");
             return Self::new(LiveErrorCode::SubscriptionFailed, "internal error");
         }
         Self::new(LiveErrorCode::SubscriptionFailed, error.to_string())

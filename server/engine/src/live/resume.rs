@@ -68,13 +68,13 @@ pub(crate) const fn resync_message(reason: ResyncReason) -> &'static str {
     match reason {
         ResyncReason::SchemaChanged => "the table was altered: subscribe again",
         ResyncReason::BelowResumeFloor => {
-            "the resume point is older than what is kept of deleted rows: subscribe again"
+            "the resume point is older than the retained history of deletes: subscribe again"
         }
         ResyncReason::AheadOfServer => {
-            "the resume point is not one of this server: subscribe again"
+            "the resume point does not come from this server: subscribe again"
         }
         ResyncReason::WindowReloaded => "a query with LIMIT cannot be resumed: subscribe again",
-        ResyncReason::RightsChanged => "the rights to the table have changed: subscribe again",
+        ResyncReason::RightsChanged => "the permissions on the table have changed: subscribe again",
         ResyncReason::Unknown => "subscribe again",
     }
 }

@@ -317,7 +317,9 @@ impl Hub {
     /// still routed.
     fn guard(&self, tables: &BTreeSet<TableNumber>, route: impl FnOnce()) {
         if catch_unwind(AssertUnwindSafe(route)).is_err() {
-            tracing::error!("routing a commit panicked: its subscribers read it from storage");
+            tracing::error!(
+                "routing a commit panicked, so its subscribers will catch up from storage"
+            );
             self.overflow_tables(tables);
         }
     }

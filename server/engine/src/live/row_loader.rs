@@ -55,12 +55,12 @@ pub(crate) enum LoadError {
     #[error(transparent)]
     Query(#[from] kalam_sql::Error),
     #[error(
-        "more than {ORDERED_ROWS_MAX} rows or {} MB to put in order: ask for fewer or leave ORDER BY out",
+        "more than {ORDERED_ROWS_MAX} rows or {} MB to sort: select fewer rows or remove ORDER BY",
         ORDERED_BYTES_MAX >> 20
     )]
     TooManyToOrder,
     /// The subscription was removed, so no client sees this error.
-    #[error("the subscription is gone")]
+    #[error("the subscription was cancelled")]
     Gone,
     #[error("{}", .0.message)]
     Served(ServerError),
@@ -110,7 +110,7 @@ impl Pace<'_> {
         }
         let mut read = None;
         (self.pause)(&mut || read = Some(kalam_segment::wait(reading.as_mut())));
-        read.expect("a pause calls its argument")
+        read.expect("the yield function calls its argument")
     }
 
     pub(crate) fn check_wanted(&self) -> Result<(), LoadError> {

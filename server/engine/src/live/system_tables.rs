@@ -191,7 +191,9 @@ impl Served {
             .spawn(move || served.run());
         match started {
             Ok(thread) => watched.thread = Some(thread),
-            Err(error) => tracing::error!(%error, "system tables are not read again"),
+            Err(error) => {
+                tracing::error!(%error, "could not start the thread that polls system tables")
+            }
         }
     }
 
@@ -212,7 +214,7 @@ impl Served {
                 if let Some(known) = tables.get_mut(&table.def.number)
                     && let Err(error) = self.read_again(table, known, Timestamp::now())
                 {
-                    tracing::warn!(%error, table = %table.def.id, "a system table was not read");
+                    tracing::warn!(%error, table = %table.def.id, "could not poll a system table");
                     // Its subscribers poll it themselves, and either resync or receive the error.
                     self.hub
                         .overflow_tables(&BTreeSet::from([table.def.number]));
@@ -233,7 +235,7 @@ impl Served {
         if let Some(thread) = thread
             && thread.join().is_err()
         {
-            tracing::error!("the thread that reads system tables panicked");
+            tracing::error!("the thread that polls system tables panicked");
         }
     }
 }

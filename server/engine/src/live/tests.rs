@@ -126,7 +126,7 @@ impl Bench {
     /// Adds a TEXT column.
     fn add_body(&mut self) {
         let Command::Meta(MetaCommand::AlterTable { mut table }) = self.alteration() else {
-            unreachable!("it is one");
+            unreachable!("the alteration is an ALTER TABLE");
         };
         table.columns[2].data_type = DataType::Text;
         self.define(MetaCommand::AlterTable { table });

@@ -197,7 +197,7 @@ impl LocalProposer {
             .check()
             .err()
             .unwrap_or(Error::StorageUnavailable {
-                reason: "the writer ended".to_owned(),
+                reason: "the writer thread has stopped".to_owned(),
             })
     }
 
@@ -208,7 +208,7 @@ impl LocalProposer {
         let bytes = bytes_of(&command);
         let room = if bytes >= LARGE_BYTES {
             let wanted = u32::try_from(bytes.min(LARGE_WAITING_BYTES_MAX))
-                .expect("the allowance fits into 32 bits");
+                .expect("the budget fits into 32 bits");
             Some(
                 Arc::clone(&self.large)
                     .acquire_many_owned(wanted)
@@ -254,7 +254,7 @@ struct Ended(Health);
 impl Drop for Ended {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.0.fail_because("the writer panicked");
+            self.0.fail_because("the writer thread panicked");
         }
     }
 }

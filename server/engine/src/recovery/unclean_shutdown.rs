@@ -47,7 +47,9 @@ fn raise_floors(batch: &mut Batch, lost: AtRisk, now: Timestamp) -> Result<(), E
     LAST_SEQ.put(batch, &GroupId::LOCAL, &floor);
     if lost == AtRisk::Everything {
         RESUME_FLOOR.put(batch, &GroupId::LOCAL, &floor);
-        tracing::warn!("the last commits before this start may be missing: live queries load anew");
+        tracing::warn!(
+            "unclean shutdown: the last commits may be missing, so live queries will resync"
+        );
         return Ok(());
     }
     for table in TABLES.all(batch)? {
@@ -60,7 +62,7 @@ fn raise_floors(batch: &mut Batch, lost: AtRisk, now: Timestamp) -> Result<(), E
             TABLE_FLOORS.put(batch, &key, &floors);
         }
     }
-    tracing::warn!("the last run did not end in order: live queries of STREAM tables load anew");
+    tracing::warn!("unclean shutdown: live queries on STREAM tables will resync");
     Ok(())
 }
 

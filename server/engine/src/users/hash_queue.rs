@@ -141,11 +141,17 @@ mod tests {
         let mut many: Vec<_> = (0..HASHES_WAITING_MAX)
             .map(|_| turns.ask(client(1)))
             .collect();
-        assert!(!many.iter_mut().any(is_refused), "alone it may have all");
+        assert!(
+            !many.iter_mut().any(is_refused),
+            "a single client may fill the queue"
+        );
         assert!(is_refused(&mut turns.ask(client(1))));
 
         let mut other = turns.ask(client(2));
-        assert!(is_refused(many.last_mut().unwrap()), "it makes room");
+        assert!(
+            is_refused(many.last_mut().unwrap()),
+            "its newest request is evicted"
+        );
         assert!(!many[..HASHES_WAITING_MAX - 1].iter_mut().any(is_refused));
         taken.pop();
         let first = many[0].try_recv().unwrap();

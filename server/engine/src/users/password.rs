@@ -51,15 +51,15 @@ pub(super) fn check(id: &UserId, password: &str) -> Result<(), Error> {
     let mut characters = password.chars();
     let first = characters.next();
     let reason = if password.chars().count() < CHARS_MIN {
-        "at least 8 characters"
+        "must have at least 8 characters"
     } else if is_too_long(password) {
-        "at most 1,024 bytes"
+        "must be at most 1,024 bytes long"
     } else if characters.all(|character| Some(character) == first) {
-        "more than one character repeated"
+        "must not be a single repeated character"
     } else if lower == id.as_str().to_lowercase() {
-        "not the user name"
+        "must not be the user name"
     } else if COMMON.contains(&lower.as_str()) {
-        "not one of the most common passwords"
+        "must not be one of the most common passwords"
     } else {
         return Ok(());
     };

@@ -187,7 +187,7 @@ fn i5_apply_does_what_a_naive_map_does() {
                 commands.push(Command::Write(command));
             }
             let applied = bench.commit(commands);
-            assert_eq!(applied, expected, "answers of schedule {seed}");
+            assert_eq!(applied, expected, "results of schedule {seed}");
         }
         for scope in &scopes {
             assert_same(

@@ -85,12 +85,16 @@ async fn i6_the_resume_floor_rises_after_an_unclean_relaxed_run() {
         again.close();
         drop(again);
         let third = open(&dead, relaxed);
-        assert_eq!(floor(&third), risen, "{next:?}: it ended in order");
+        assert_eq!(floor(&third), risen, "{next:?}: after a clean shutdown");
     }
 
     engine.close();
     drop(engine);
-    assert_eq!(floor(&open(&live, relaxed)), SeqId::ZERO, "an end in order");
+    assert_eq!(
+        floor(&open(&live, relaxed)),
+        SeqId::ZERO,
+        "a clean shutdown"
+    );
 }
 
 /// Every fsynced write survives, so clients that saw it can resume.
@@ -125,14 +129,18 @@ async fn i6_the_floors_of_streams_rise_after_an_unclean_run_that_synced() {
     assert_eq!(
         [floor(&again), table_floor(&again, &table)],
         [SeqId::ZERO; 2],
-        "of others, nothing is missing"
+        "other table types lose nothing"
     );
     let next = written(&write_rows(&again, &events, vec![insert(2, "b")]).await);
     assert!(next.first_seq > risen);
     again.close();
     drop(again);
     let third = open(&dead, Durability::Sync);
-    assert_eq!(table_floor(&third, &events), risen, "it ended in order");
+    assert_eq!(
+        table_floor(&third, &events),
+        risen,
+        "after a clean shutdown"
+    );
 }
 
 fn table_floor(engine: &Engine, table: &Table) -> SeqId {
@@ -239,11 +247,14 @@ async fn i3_a_cut_log_gives_the_state_after_a_whole_number_of_commands() {
         let empty = found.lines().count() <= 4;
         assert!(
             state.is_some() || empty,
-            "the state after no whole number of commands:\n{found}"
+            "the state matches no whole number of commands:\n{found}"
         );
         seen.extend(state);
     }
-    assert!(seen.len() > 5, "the cuts fell into few states: {seen:?}");
+    assert!(
+        seen.len() > 5,
+        "the truncations produced too few states: {seen:?}"
+    );
 }
 
 fn audit_record() -> kalam_model::AuditRecord {

@@ -64,7 +64,7 @@ fn check_found(bug: Bug) {
     let mut worlds = Worlds::new(1 << 40, Some(bug), Tiers::Hot);
     let failure = worlds
         .run(SCHEDULES_PER_BUG)
-        .expect_err("the planted bug is found");
+        .expect_err("the injected bug is detected");
     println!("{bug:?}: {failure}");
 }
 

@@ -165,7 +165,7 @@ impl Pass {
             if let Some(error) = &self.failure {
                 tracing::warn!(
                     error = error.for_administrators(),
-                    "work on files is left for later"
+                    "file maintenance failed and will be retried"
                 );
             }
         }

@@ -112,7 +112,7 @@ impl Due {
         if page.is_empty() {
             tracing::debug!(
                 table = table.0,
-                "all slices of a table were looked at for their flush policy"
+                "finished checking the slices of a table against its flush policy"
             );
             self.sweeps.pop_front();
         }

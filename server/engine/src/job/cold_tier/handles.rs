@@ -128,7 +128,7 @@ impl Tools {
             {
                 tracing::warn!(
                     error = error.for_administrators(),
-                    "a lease was not renewed"
+                    "could not renew a storage lease"
                 );
             }
         }
@@ -143,7 +143,7 @@ impl Tools {
             {
                 tracing::warn!(
                     error = error.for_administrators(),
-                    "a lease was not given back"
+                    "could not release a storage lease"
                 );
             }
         }

@@ -271,7 +271,7 @@ impl Run {
         if self.postponed.is_empty() {
             tracing::warn!(
                 error = error.for_administrators(),
-                "a job waits for its storage"
+                "a job is waiting for an unavailable storage"
             );
             self.retry_at = Instant::now() + self.pause;
             self.job

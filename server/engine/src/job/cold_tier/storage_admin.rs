@@ -89,14 +89,14 @@ fn user_of(tools: &Tools, id: &str, folders: &[SliceFolder]) -> Result<Option<St
         .tables()
         .find(|table| table.def.options.storage_id == id)
     {
-        return Ok(Some(format!("it is that of table `{}`", table.def.id)));
+        return Ok(Some(format!("it is assigned to table `{}`", table.def.id)));
     }
     let mut found = None;
     meta::USERS.visit(&snapshot, &Whole, |user| {
         if user.storage_id.as_deref() != Some(id) || user.purged_at.is_some() {
             return ControlFlow::Continue(());
         }
-        found = Some(format!("it is that of user '{}'", user.id));
+        found = Some(format!("it is assigned to user '{}'", user.id));
         ControlFlow::Break(())
     })?;
     for folder in folders.iter().filter(|_| found.is_none()) {
@@ -106,7 +106,7 @@ fn user_of(tools: &Tools, id: &str, folders: &[SliceFolder]) -> Result<Option<St
                 .any(|segment| segment.place == folder.place)
         {
             return Ok(Some(format!(
-                "table `{0}` has files there, which STORAGE COMPACT TABLE {0} moves",
+                "table `{0}` has files in it, which STORAGE COMPACT TABLE {0} can move",
                 table.def.id
             )));
         }

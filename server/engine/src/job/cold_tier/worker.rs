@@ -114,7 +114,7 @@ impl Worker {
             if self.not_before.upkeep <= Instant::now()
                 && let Err(error) = guarded(|| self.keep_up())
             {
-                tracing::warn!(%error, "the cold tier was not kept up; it is tried again");
+                tracing::warn!(%error, "cold tier maintenance failed and will be retried");
                 self.not_before.upkeep = Instant::now() + REST_AFTER_FAILURE;
             }
             self.run_one_round();
@@ -414,7 +414,9 @@ impl Worker {
         {}
         let left = meta::FILE_WORK.page(&self.tools.store.snapshot(), None, 1);
         if left.is_ok_and(|left| !left.is_empty()) {
-            tracing::warn!("some manifests are behind the database until the next start");
+            tracing::warn!(
+                "some manifests are out of date and will be rewritten at the next start"
+            );
         }
     }
 

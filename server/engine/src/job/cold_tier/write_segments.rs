@@ -207,7 +207,7 @@ fn make_file(
     begun: &Begun,
 ) -> Result<Option<Made>, Error> {
     let layouts = cold::layouts(snapshot, begun.folder.table)?
-        .expect("a segment is begun in a table that exists");
+        .expect("a pending segment belongs to an existing table");
     let mut maker = Maker::new(snapshot, &layouts, begun.clone())?;
     while wait(maker.step())? {
         tools.check_open()?;

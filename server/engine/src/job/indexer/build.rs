@@ -73,7 +73,7 @@ impl Worker {
             tracing::warn!(
                 index = def.name,
                 error = error.for_administrators(),
-                "an index was not built"
+                "an index build failed"
             );
             dropped = self
                 .proposer
@@ -175,7 +175,10 @@ fn suspend(job: &Job, error: &Error) -> bool {
     let cause = error.for_administrators();
     job.update(|info| {
         if info.status != JobStatus::Retrying {
-            tracing::warn!(error = cause, "an index build waits for its storage");
+            tracing::warn!(
+                error = cause,
+                "an index build is waiting for an unavailable storage"
+            );
         }
         info.status = JobStatus::Retrying;
         info.error = Some((ErrorCode::StorageUnavailable, cause));

@@ -63,7 +63,7 @@ fn a_stream_is_emptied_until_its_last_bucket_has_gone_and_left_alone_then() {
     let last = *times.last().unwrap();
     assert!(
         (40..=43 + TICK_MS / SECOND_MS).contains(&last),
-        "the last row ends at 40 s, was removed at {last} s"
+        "the last row expires at 40 s, but was removed at {last} s"
     );
 }
 

@@ -90,7 +90,7 @@ impl Conn {
             }
             // A token renewal, which keeps the protocol.
             Access::Granted { .. } => {}
-            Access::Checking => return self.refuse("authentication is under way"),
+            Access::Checking => return self.refuse("authentication is already in progress"),
             Access::Closed => return,
         }
         self.output
@@ -104,7 +104,7 @@ impl Conn {
             Access::Granted {
                 identity: known, ..
             } if known.caller.user == identity.caller.user => self.grant(identity),
-            Access::Granted { .. } => self.refuse("the token is another account's"),
+            Access::Granted { .. } => self.refuse("the token belongs to another account"),
             Access::Awaited { .. } | Access::Closed => {}
         }
     }
@@ -206,7 +206,7 @@ impl Conn {
                     return;
                 };
                 if now >= end {
-                    self.close(close::UNAUTHENTICATED, "the token has ended");
+                    self.close(close::UNAUTHENTICATED, "the token has expired");
                 } else if !*told_of_end && now >= end.minus_ms(*expiring_ms) {
                     *told_of_end = true;
                     self.message(&ServerMessage::AuthExpiring {

@@ -197,7 +197,7 @@ impl Conn {
         } = request;
         if !id.is_valid() {
             let message = format!(
-                "a subscription id has 1 to {} bytes",
+                "a subscription id must be 1 to {} bytes long",
                 SubscriptionId::BYTES_MAX
             );
             return self.error(
@@ -209,7 +209,7 @@ impl Conn {
         self.subscriptions.remove_id(&id);
         if self.subscriptions.subs.len() >= self.options.subscriptions_max {
             let message = format!(
-                "a connection has at most {} subscriptions",
+                "a connection can have at most {} subscriptions",
                 self.options.subscriptions_max
             );
             return self.error(

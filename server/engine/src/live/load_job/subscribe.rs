@@ -107,7 +107,7 @@ impl Context<'_> {
             predicate: query.predicate,
             viewer,
             limit,
-            sql_bytes: u32::try_from(request.sql.len()).expect("messages are smaller"),
+            sql_bytes: u32::try_from(request.sql.len()).expect("a message is smaller than 4 GiB"),
             params: request.params.clone().into(),
             subscribers: Default::default(),
         };

@@ -56,7 +56,7 @@ fn i7_a_panic_while_routing_costs_a_resume() {
     client.settle();
     client.assert_told(&["ack"]);
     let tables = BTreeSet::from([bench.table.number]);
-    hub.guard(&tables, || panic!("as this test wants"));
+    hub.guard(&tables, || panic!("deliberate panic"));
     // The change is dropped from the queue and read from storage.
     bench.insert([1]);
     client.settle();

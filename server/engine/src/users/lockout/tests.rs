@@ -53,7 +53,7 @@ fn who_fails_locks_nobody_else_out() {
     assert_eq!(
         locked_s(&lockout, &alice, stranger, at(0)),
         Some(900),
-        "the owner's success is not the stranger's"
+        "the owner's login does not unlock another address"
     );
     let expected = LoginState {
         failed_attempts: 5,
@@ -86,7 +86,7 @@ fn many_addresses_together_lock_out_those_that_never_signed_in() {
     assert_eq!(
         locked_s(&lockout, &alice, home, at(900)),
         Some(900),
-        "it knew another password"
+        "the address is untrusted after a password change"
     );
 }
 

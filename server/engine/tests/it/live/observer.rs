@@ -79,7 +79,7 @@ impl Observer {
             return Err(format!("{}: {seq} resumes after {last}", self.id));
         }
         if !seen.insert(seq) {
-            return Err(format!("{}: {seq} came twice in a load", self.id));
+            return Err(format!("{}: {seq} arrived twice in a load", self.id));
         }
         Ok(())
     }
@@ -96,7 +96,7 @@ impl Observer {
         match &mut self.in_load {
             Some((_, seen)) => {
                 if !seen.insert(seq) {
-                    return Err(format!("{id}: {seq} came twice in a load"));
+                    return Err(format!("{id}: {seq} arrived twice in a load"));
                 }
             }
             None => self.last = seq,

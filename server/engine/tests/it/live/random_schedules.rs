@@ -304,7 +304,7 @@ impl<'a> Run<'a> {
         let until = self.wire.now().plus_ms(SETTLE_MS);
         loop {
             if self.wire.now() >= until {
-                return Err("does not come to rest".to_owned());
+                return Err("the simulation does not become quiescent".to_owned());
             }
             if !self.wire.settle(SETTLE_MS) {
                 return Err("does not connect".to_owned());
