@@ -1,4 +1,5 @@
-//! Users, SHOW, transactions, and the statements of the language that this server answers with UNSUPPORTED.
+//! Parses user management statements, SHOW, DESCRIBE and KILL LIVE QUERY, and recognizes the statements that the server
+//! rejects as unsupported or obsolete.
 
 use kalam_link_core::Role;
 use kalam_link_core::statements::parameter_number;
@@ -10,7 +11,7 @@ use crate::error::Error;
 use crate::statement::{AlterUser, CreateUser, NewAuthentication, Statement};
 use crate::token_reader::Input;
 
-/// In statements about accounts, saved queries and messages, puts a string in the place of each parameter.
+/// Replaces each parameter with a string literal in statements about users, API keys, saved queries and topic messages.
 pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) -> Result<(), Error> {
     let is = |at: usize, expected: &str| matches!(tokens.get(at).map(|token| &token.token), Some(Token::Word(word)) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(expected));
     let begins = |words: &str| words.split(' ').enumerate().all(|(at, word)| is(at, word));
@@ -40,7 +41,7 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
                 .ok_or(Error::MissingParameter { index })?;
             let text = given.as_str().ok_or_else(|| Error::Parameter {
                 index,
-                source: Box::new(Error::invalid("expected a text")),
+                source: Box::new(Error::invalid("expected a string")),
             })?;
             token.token = Token::SingleQuotedString(text.to_owned());
         }
@@ -48,7 +49,7 @@ pub(crate) fn bind_text_params(tokens: &mut [TokenWithSpan], params: &[Json]) ->
     Ok(())
 }
 
-/// After `CREATE USER`.
+/// Parses the rest of `CREATE USER`.
 pub(crate) fn create_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     input.hide();
     if input.is("IF NOT EXISTS") {
@@ -116,7 +117,7 @@ fn read_role(input: &mut Input<'_>) -> Result<Role, Error> {
         Token::Word(word) if word.quote_style.is_none() => &word.value,
         _ => return Err(input.expected(expected)),
     };
-    // The text is not shown: it may be a password in the wrong place.
+    // The error omits the string, because it could be a misplaced password.
     let role = name.parse().map_err(|_| input.expected(expected))?;
     input.parser.advance_token();
     Ok(role)
@@ -147,7 +148,7 @@ fn read_email(input: &mut Input<'_>) -> Result<String, Error> {
     }
 }
 
-/// After `ALTER USER`.
+/// Parses the rest of `ALTER USER`.
 pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     input.hide();
     let user = input.user()?;
@@ -155,7 +156,7 @@ pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
         let change = AlterUser::Impersonation(setting);
         return Ok(Statement::AlterUser { user, change });
     }
-    // PostgreSQL writes `[WITH] PASSWORD`.
+    // PostgreSQL's syntax is `[WITH] PASSWORD`, without SET.
     if !input.eat("WITH") && !input.is("PASSWORD") {
         input.expect("SET")?;
     }
@@ -175,7 +176,7 @@ pub(crate) fn alter_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     Ok(Statement::AlterUser { user, change })
 }
 
-/// After `DROP USER`.
+/// Parses the rest of `DROP USER`.
 pub(crate) fn drop_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_exists();
     Ok(Statement::DropUser {
@@ -184,7 +185,7 @@ pub(crate) fn drop_user(input: &mut Input<'_>) -> Result<Statement, Error> {
     })
 }
 
-/// After SHOW.
+/// Parses the rest of `SHOW`.
 pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
     if input.eat("NAMESPACES") {
         Ok(Statement::ShowNamespaces)
@@ -209,7 +210,7 @@ pub(crate) fn show(input: &mut Input<'_>) -> Result<Statement, Error> {
     }
 }
 
-/// `[NAMESPACE] ns`
+/// Parses `[NAMESPACE] ns`.
 pub(crate) fn namespace_name(input: &mut Input<'_>) -> Result<String, Error> {
     if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
         input.eat("NAMESPACE");
@@ -217,7 +218,7 @@ pub(crate) fn namespace_name(input: &mut Input<'_>) -> Result<String, Error> {
     input.name("the name of a namespace")
 }
 
-/// After DESCRIBE or DESC.
+/// Parses the rest of `DESCRIBE` or `DESC`.
 pub(crate) fn describe(input: &mut Input<'_>) -> Result<Statement, Error> {
     if matches!(input.parser.peek_nth_token_ref(1).token, Token::Word(_))
         && !input.is("TABLE HISTORY")
@@ -231,14 +232,14 @@ pub(crate) fn describe(input: &mut Input<'_>) -> Result<Statement, Error> {
     })
 }
 
-/// After KILL LIVE QUERY.
+/// Parses the rest of `KILL LIVE QUERY`.
 pub(crate) fn kill_live_query(input: &mut Input<'_>) -> Result<Statement, Error> {
     Ok(Statement::KillLiveQuery {
         id: input.string("the id of a live query")?,
     })
 }
 
-/// A form of the language that this server does not have; the rest of the statement is not looked at.
+/// Skips the rest of a statement that this server does not implement, and returns [`Statement::Unsupported`].
 pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement, Error> {
     while !input.is_at_end() {
         input.parser.advance_token();
@@ -248,7 +249,7 @@ pub(crate) fn unsupported(input: &mut Input<'_>, what: &str) -> Result<Statement
     })
 }
 
-/// Statements that begin with a word of their own and are not built: `what` names the form.
+/// Recognizes KalamDB statements that are not implemented yet. Returns `None` for any other statement.
 pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>> {
     const FORMS: [&str; 13] = [
         "BACKUP DATABASE",
@@ -269,31 +270,31 @@ pub(crate) fn unbuilt(input: &mut Input<'_>) -> Option<Result<Statement, Error>>
     Some(unsupported(input, form))
 }
 
-/// Statements of earlier versions.
+/// Rejects statements from earlier KalamDB versions, with a hint that names the replacement.
 pub(crate) fn refuse_replaced(input: &Input<'_>) -> Result<(), Error> {
     let replaced = |what, hint| Err(Error::Replaced { what, hint });
     if input.is("CLUSTER PURGE") {
         return replaced(
             "CLUSTER PURGE",
-            "logs are purged after each snapshot: write CLUSTER SNAPSHOT to make one",
+            "logs are purged after each snapshot: use CLUSTER SNAPSHOT to create one",
         );
     }
     if input.is("CLUSTER CLEAR") {
         return replaced(
             "CLUSTER CLEAR",
-            "old snapshots go by themselves: write CLUSTER SNAPSHOT to make a new one",
+            "old snapshots are deleted automatically: use CLUSTER SNAPSHOT to create a new one",
         );
     }
     if input.is("FLUSH TABLE") {
-        return replaced("FLUSH TABLE", "write STORAGE FLUSH TABLE ns.t");
+        return replaced("FLUSH TABLE", "use STORAGE FLUSH TABLE ns.t");
     }
     if input.is("FLUSH ALL") {
-        return replaced("FLUSH ALL TABLES", "write STORAGE FLUSH ALL [IN ns]");
+        return replaced("FLUSH ALL TABLES", "use STORAGE FLUSH ALL [IN ns]");
     }
     Ok(())
 }
 
-/// Statements of other databases, so that the answer is UNSUPPORTED and names them.
+/// The first keywords of other databases' statements. They fail with UNSUPPORTED instead of a syntax error.
 pub(crate) const FOREIGN: [&str; 48] = [
     "ANALYZE",
     "ATTACH",

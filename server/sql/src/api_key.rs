@@ -1,4 +1,4 @@
-//! CREATE API KEY, DROP API KEY and SHOW API KEYS.
+//! Parses CREATE API KEY, DROP API KEY and SHOW API KEYS.
 
 use kalam_model::{ApiKey, Timestamp};
 
@@ -9,6 +9,7 @@ use crate::token_reader::Input;
 
 const NAME_BYTES_MAX: usize = 128;
 
+/// A statement that manages API keys.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApiKeyStatement {
     Create {
@@ -23,7 +24,7 @@ pub enum ApiKeyStatement {
     Show,
 }
 
-/// `None` if the statement is of another kind.
+/// Parses an API key statement. Returns `None` for any other statement.
 pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<ApiKeyStatement>, Error> {
     Ok(Some(if input.eat("CREATE API KEY") {
         let name = name(input)?;
@@ -47,16 +48,16 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<ApiKeyStatement>
 
 fn name(input: &mut Input<'_>) -> Result<String, Error> {
     let name = input.string("the name of a key")?;
-    // Names are shown in answers and in the audit log.
+    // Names appear in results and in the audit log, so a secret key must not be accepted as a name.
     if name.starts_with(ApiKey::PREFIX) {
         return Err(Error::Invalid {
-            message: format!("the name of a key cannot begin with `{}`", ApiKey::PREFIX),
-            hint: Some("the keys themselves begin like that; SHOW API KEYS has their names"),
+            message: format!("an API key name cannot start with `{}`", ApiKey::PREFIX),
+            hint: Some("that prefix marks the secret key itself; SHOW API KEYS lists the names"),
         });
     }
     if name.trim().is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         return Err(Error::invalid(format!(
-            "the name of a key has 1 to {NAME_BYTES_MAX} bytes and no control characters"
+            "an API key name must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
         )));
     }
     Ok(name)

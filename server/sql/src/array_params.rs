@@ -1,5 +1,7 @@
-//! Arrays as parameters. `= ANY($1)` becomes `IN (…)` and `<> ALL($1)` becomes `NOT IN (…)` before the text is parsed, with a
-//! new parameter for each element. So keys, indexes, writes and live queries treat an array as they treat a list.
+//! Expands array parameters before parsing: `= ANY($1)` becomes `IN (…)` and `<> ALL($1)` becomes `NOT IN (…)`, with a
+//! new parameter for each element.
+//!
+//! Key lookups, indexes, writes and live queries therefore need no separate support for arrays.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,27 +13,28 @@ use crate::error::Error;
 use crate::parse::CODE_BYTES_MAX;
 use crate::tokenize::PARAMETERS_MAX;
 
-/// A request whose arrays are spread.
+/// The SQL text and parameters of a request after its array parameters have been expanded.
 #[derive(Debug)]
 pub struct Spread {
     pub sql: String,
-    /// Those that were given, then the elements.
+    /// The original parameters, followed by the array elements.
     pub params: Vec<Json>,
-    /// By the number of each array, those of its elements.
+    /// The parameter numbers of each array's elements, keyed by the array's parameter number.
     elements: BTreeMap<usize, Range<usize>>,
 }
 
-/// A comparison with the elements of a parameter.
+/// One occurrence of `= ANY($n)` or `<> ALL($n)` in the SQL text.
 struct Comparison<'a> {
     is_negated: bool,
     number: usize,
-    /// Of `$1::BIGINT[]`.
+    /// The element type of a cast such as `$1::BIGINT[]`.
     element_type: Option<&'a str>,
-    /// How many pieces it is written with.
+    /// The number of lexical pieces that the comparison spans.
     pieces: usize,
 }
 
-/// `None` if there is nothing to spread, or if the parameters are not as many as the text names: the caller says that.
+/// Expands the array parameters of `sql`. Returns `None` if there is nothing to expand, or if the number of parameters
+/// is wrong, which the caller reports.
 pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error> {
     if !params.iter().any(Json::is_array) {
         return Ok(None);
@@ -49,7 +52,7 @@ pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error
     };
     let (mut at, mut copied, mut used_whole) = (0, 0, BTreeSet::new());
     while at < code.len() {
-        // The sign may be the second half of `<=` or `>=`.
+        // The `=` may be the second character of `<=`, `>=` or `!=`.
         let comparison = Comparison::read(&code[at..])
             .filter(|_| at > 0 && !matches!(code[at - 1], "<" | ">" | "!"));
         if let Some(comparison) = comparison
@@ -75,7 +78,7 @@ pub fn spread_arrays(sql: &str, params: &[Json]) -> Result<Option<Spread>, Error
     Ok((copied > 0).then_some(spread))
 }
 
-/// The pieces that are neither space nor comment, and where they begin.
+/// Returns the byte offsets and the text of all pieces other than whitespace and comments.
 fn code_pieces(sql: &str) -> (Vec<usize>, Vec<&str>) {
     let mut end = 0;
     pieces(sql)
@@ -137,11 +140,12 @@ impl Spread {
         });
         if self.params.len() > PARAMETERS_MAX {
             return Err(Error::TooMany {
-                what: "parameters and elements of arrays",
+                what: "parameters and array elements",
                 max: PARAMETERS_MAX,
             });
         }
-        // SQL has no empty list, and nothing is in it: not even NULL is unknown there.
+        // SQL has no empty list, so an empty array becomes `IN (NULL) IS TRUE`. That is false for every operand, even
+        // NULL.
         let (before, after) = match (array.is_empty(), comparison.is_negated) {
             (false, false) => (" IN (", ")"),
             (false, true) => (" NOT IN (", ")"),
@@ -165,7 +169,7 @@ impl Spread {
         Ok(())
     }
 
-    /// The number by which the sender knows a parameter: for an element, that of its array.
+    /// Maps a parameter number back to the one that the client used. An element maps to the number of its array.
     #[must_use]
     pub fn given_number(&self, number: usize) -> usize {
         self.elements

@@ -1,23 +1,25 @@
-//! Assignment into a column: the value exactly, in the column's type, or an error. Nothing is cut, wrapped or rounded,
-//! but a DOUBLE into a FLOAT and a decimal number into either, which become the nearest one.
+//! Assignment coercion: converts a value to the type of a column without loss, or fails.
 //!
-//! What a column takes beside its own type:
+//! Values are never truncated, wrapped or rounded. The exceptions are a DOUBLE assigned to a FLOAT and a decimal
+//! assigned to either float type, which become the nearest representable value.
 //!
-//! | Column | Values |
+//! Each column type accepts these values in addition to its own:
+//!
+//! | Column | Accepted values |
 //! |---|---|
-//! | BOOLEAN | nothing else |
-//! | SMALLINT, INT, BIGINT | integers in range, integral decimals and floats, text of an integer |
-//! | FLOAT, DOUBLE | integers that it holds exactly, decimals, floats, text of a number |
-//! | DECIMAL | integers, decimals, floats of at most 15 digits, text of a number |
+//! | BOOLEAN | no others |
+//! | SMALLINT, INT, BIGINT | integers in range, decimals and floats without a fraction, integer strings |
+//! | FLOAT, DOUBLE | exactly representable integers, decimals, floats, numeric strings |
+//! | DECIMAL | integers, decimals, floats with at most 15 digits, numeric strings |
 //! | TEXT | JSON and UUID |
-//! | TIMESTAMP | DATETIME, DATE, ISO 8601 text without zone or with `Z` |
-//! | DATETIME | TIMESTAMP, DATE, ISO 8601 text; without zone it is UTC |
-//! | DATE | ISO 8601 text, a TIMESTAMP at midnight |
-//! | TIME | ISO 8601 text |
-//! | JSON | text that is JSON |
-//! | UUID | text |
-//! | BYTES | nothing else; parameters also as array or base64 text |
-//! | EMBEDDING | text `[0.5, -1]` with exactly its length |
+//! | TIMESTAMP | DATETIME, DATE, ISO 8601 strings without a time zone or with `Z` |
+//! | DATETIME | TIMESTAMP, DATE, ISO 8601 strings (UTC if they have no time zone) |
+//! | DATE | ISO 8601 strings, a TIMESTAMP at midnight |
+//! | TIME | ISO 8601 strings |
+//! | JSON | strings that contain valid JSON |
+//! | UUID | strings |
+//! | BYTES | no others, but a parameter may be an array or a base64 string |
+//! | EMBEDDING | strings such as `[0.5, -1]` with exactly the column's dimension |
 
 use kalam_link_core::cell::{parse_uuid, value_from_cell};
 use kalam_link_core::{DataType, Decimal, Value};
@@ -30,10 +32,10 @@ pub(crate) mod time;
 
 use time::{DAY_MICROS, Form, parse_date, parse_date_time, parse_time};
 
-/// Integers of at most this size are exact as DOUBLE, and the other way round.
+/// 2^53: up to this magnitude, integers and DOUBLE values convert to each other exactly.
 const DOUBLE_EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// `value` as it stands in `column`. Whether NULL may is not checked here.
+/// Converts `value` to the type of `column`. Does not check NOT NULL.
 pub fn coerce(value: Value, column: &ColumnDef) -> Result<Value, Error> {
     to_type(value, column.data_type)
         .and_then(|value| check_length(value, column))
@@ -43,7 +45,7 @@ pub fn coerce(value: Value, column: &ColumnDef) -> Result<Value, Error> {
 pub(crate) fn in_column(error: Error, column: &ColumnDef) -> Error {
     match error {
         Error::TextTooLong { .. } | Error::Column { .. } => error,
-        // A parameter of a query has no column.
+        // A query parameter is coerced through a column without a name.
         _ if column.name.is_empty() => error,
         other => Error::Column {
             column: column.name.clone(),
@@ -119,12 +121,12 @@ fn to_type(value: Value, target: DataType) -> Result<Value, Error> {
 
 fn unfit(value: &Value, target: DataType) -> Error {
     match value.data_type() {
-        // Every number literal arrives as a DECIMAL of the largest precision.
+        // Every numeric literal arrives as a DECIMAL of maximum precision, so naming that type would mislead.
         Some(DataType::Decimal { .. }) => Error::Type {
-            message: format!("a number does not go into {target}"),
+            message: format!("a number cannot be assigned to {target}"),
         },
         Some(own) => Error::Type {
-            message: format!("a value of type {own} does not go into {target}"),
+            message: format!("a value of type {own} cannot be assigned to {target}"),
         },
         None => Error::OutOfRange { data_type: target },
     }
@@ -204,7 +206,7 @@ fn to_float(value: &Value) -> Result<f32, Error> {
     Ok(canonical_single(narrowed))
 }
 
-/// One NaN, and one zero: values that are equal are stored alike, so that they group, join and sort alike.
+/// Normalizes NaN and negative zero. Equal values then have equal bits, so they group, join and sort together.
 pub(crate) fn canonical(number: f64) -> f64 {
     if number.is_nan() {
         f64::NAN
@@ -254,7 +256,7 @@ fn to_time(value: &Value, target: DataType) -> Result<Value, Error> {
                 Value::DateTime(micros)
             });
         }
-        // What `day + INTERVAL '1 month'` gives.
+        // `day + INTERVAL '1 month'` returns a TIMESTAMP at midnight, which must be assignable to a DATE.
         (Value::Timestamp(micros), DataType::Date) if micros % DAY_MICROS == 0 => {
             let days = i32::try_from(micros / DAY_MICROS);
             return days
@@ -270,7 +272,7 @@ fn to_time(value: &Value, target: DataType) -> Result<Value, Error> {
     time_from_text(text, target)
 }
 
-/// A time of type `target` from ISO 8601 text.
+/// Parses an ISO 8601 string as the date or time type `target`.
 pub(crate) fn time_from_text(text: &str, target: DataType) -> Result<Value, Error> {
     let value = match target {
         DataType::Date => parse_date(text).map(Value::Date),
@@ -294,21 +296,21 @@ pub(crate) fn time_from_text(text: &str, target: DataType) -> Result<Value, Erro
 fn to_bytes(value: Value) -> Result<Value, Error> {
     match value {
         Value::Bytes(_) => Ok(value),
-        // A parameter that is an array arrives as JSON where its column is not known.
+        // An array parameter arrives as JSON if its target column was unknown when it was bound.
         Value::Json(text) => serde_json::from_str(&text)
             .ok()
             .filter(serde_json::Value::is_array)
             .and_then(|cell| value_from_cell(&cell, DataType::Bytes).ok())
             .ok_or_else(|| invalid(&text, DataType::Bytes)),
         Value::Text(_) => Err(Error::Invalid {
-            message: "a value of type TEXT does not go into BYTES".to_owned(),
+            message: "a value of type TEXT cannot be assigned to BYTES".to_owned(),
             hint: Some("write bytes as X'00ff', or pass them as a parameter"),
         }),
         other => Err(unfit(&other, DataType::Bytes)),
     }
 }
 
-/// Whether `text` is JSON.
+/// Checks that `text` is valid JSON.
 pub fn check_json(text: &str) -> Result<(), Error> {
     serde_json::from_str::<&serde_json::value::RawValue>(text)
         .map(|_| ())

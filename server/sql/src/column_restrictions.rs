@@ -1,4 +1,4 @@
-//! What a settled filter says about single columns, for keys and indexes.
+//! Extracts per-column restrictions from a bound filter, so that a read can use the primary key or an index.
 
 use std::cmp::Ordering;
 
@@ -11,7 +11,8 @@ use crate::eval::scan_budget::Effort;
 use crate::expr::{Comparison, Letters, Node, RowValues, Typed};
 use crate::point_filter::{KeyPart, equal_key};
 
-/// Of the columns of `table`, which are the first ones of the rows that the filter judges.
+/// Returns the restrictions that `filter` places on the columns of `table`, which must be the leading columns of the
+/// filtered rows.
 pub(crate) fn restrictions(filter: &Typed, table: &TableDef) -> Vec<Restriction> {
     Reader {
         table,
@@ -20,9 +21,10 @@ pub(crate) fn restrictions(filter: &Typed, table: &TableDef) -> Vec<Restriction>
     .condition(filter)
 }
 
+/// A visitor that collects the restrictions of one filter.
 struct Reader<'a> {
     table: &'a TableDef,
-    /// For all constants together.
+    /// The budget shared by all constants in the filter.
     effort: Effort,
 }
 
@@ -77,7 +79,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Nothing unless `input` is a column, whose type `allowed` is told.
+    /// Restricts `input` to the values that `allowed` returns for its type. Returns nothing unless `input` is a column.
     fn restrict<A: IntoIterator<Item = Allowed>>(
         &self,
         input: &Typed,
@@ -114,7 +116,8 @@ impl Reader<'_> {
         Some(Allowed::OneOf(values))
     }
 
-    /// A UUID is compared with a text as a text, so one in capitals is no bound.
+    /// Returns `other` as a range bound for a column of `data_type`. A UUID is compared with a string as text, so an
+    /// upper-case UUID string is not a valid bound.
     fn bound(&self, other: &Typed, data_type: DataType) -> Option<Value> {
         let constant = self.constant(other)?;
         let KeyPart::Equals(value) = equal_key(constant.clone(), data_type) else {

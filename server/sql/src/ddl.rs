@@ -1,5 +1,7 @@
-//! Namespaces, tables and views. Read by hand from the tokens: sqlparser knows hundreds of clauses here that would
-//! have to be refused, and not ours.
+//! Parses DDL for namespaces, tables and views.
+//!
+//! The parser is hand-written because sqlparser accepts hundreds of DDL clauses that would each have to be rejected,
+//! and does not know KalamDB's own.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +21,10 @@ use crate::statement::{
 use crate::token_reader::Input;
 use crate::types::column_type;
 
-/// Columns of one table.
+/// The maximum number of columns in a table.
 pub const COLUMNS_MAX: usize = 1_000;
 
-/// After `CREATE NAMESPACE`.
+/// Parses the rest of `CREATE NAMESPACE`.
 pub(crate) fn create_namespace(input: &mut Input<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_not_exists();
     let name = input.name("the name of a namespace")?;
@@ -30,14 +32,14 @@ pub(crate) fn create_namespace(input: &mut Input<'_>) -> Result<Statement, Error
     Ok(Statement::CreateNamespace { name, if_exists })
 }
 
-/// After `ALTER NAMESPACE`.
+/// Parses the rest of `ALTER NAMESPACE`.
 pub(crate) fn alter_namespace(input: &mut Input<'_>) -> Result<Statement, Error> {
     let name = input.name("the name of a namespace")?;
     input.expect("SET")?;
     if input.is("OPTIONS") {
         return Err(Error::Replaced {
             what: "ALTER NAMESPACE … SET OPTIONS",
-            hint: "write ALTER NAMESPACE ns SET DESCRIPTION 'text'",
+            hint: "use ALTER NAMESPACE ns SET DESCRIPTION 'text'",
         });
     }
     input.expect("DESCRIPTION")?;
@@ -51,7 +53,7 @@ pub(crate) fn alter_namespace(input: &mut Input<'_>) -> Result<Statement, Error>
     Ok(Statement::AlterNamespace { name, description })
 }
 
-/// After `DROP NAMESPACE`.
+/// Parses the rest of `DROP NAMESPACE`.
 pub(crate) fn drop_namespace(input: &mut Input<'_>) -> Result<Statement, Error> {
     let if_exists = input.if_exists();
     let name = input.name("the name of a namespace")?;
@@ -63,7 +65,7 @@ pub(crate) fn drop_namespace(input: &mut Input<'_>) -> Result<Statement, Error> 
     })
 }
 
-/// After `CREATE [kind] TABLE`.
+/// Parses the rest of `CREATE [USER | SHARED | STREAM] TABLE`.
 pub(crate) fn create_table(
     input: &mut Input<'_>,
     kind: Option<TableKind>,
@@ -111,12 +113,13 @@ pub(crate) fn create_table(
     Ok(Statement::CreateTable(Box::new(table)))
 }
 
-/// Refuses options that mean nothing for a table of that kind. For ALTER TABLE, whose text does not say the kind.
+/// Rejects options that do not apply to the table type. Public because ALTER TABLE does not state the type, so the
+/// executor runs this check.
 pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error> {
     let refuse = |present: bool, option: &str| match present {
         true => Err(Error::OptionValue {
             option: option.to_owned(),
-            reason: format!("it has no meaning for a {kind} table"),
+            reason: format!("it does not apply to a {kind} table"),
         }),
         false => Ok(()),
     };
@@ -134,7 +137,7 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
     refuse(ttl_seconds.is_some() && !is_stream, "TTL_SECONDS")?;
     refuse(*deletes_on_disconnect && !is_stream, "ON_DISCONNECT")?;
     refuse(flush_policy.is_some() && is_stream, "FLUSH_POLICY")?;
-    // What was deleted is forgotten with the rows around it.
+    // In a STREAM table, tombstones expire together with the rows.
     refuse(
         deleted_retention_hours.is_some() && is_stream,
         "DELETED_RETENTION_HOURS",
@@ -151,7 +154,7 @@ pub fn check_options(kind: TableKind, options: &NewOptions) -> Result<(), Error>
     refuse(!is_meant, "ACCESS_LEVEL")
 }
 
-/// What stands between the parentheses of CREATE TABLE.
+/// The column definitions and primary key inside the parentheses of CREATE TABLE.
 #[derive(Default)]
 struct Columns {
     columns: Vec<NewColumn>,
@@ -180,7 +183,7 @@ impl Columns {
             .any(|other| other.name == column.column.name)
         {
             return Err(Error::invalid(format!(
-                "column '{}' is named twice",
+                "column '{}' is specified more than once",
                 column.column.name
             )));
         }
@@ -198,8 +201,8 @@ impl Columns {
         match self.primary_key.replace(names) {
             None => Ok(()),
             Some(_) => Err(Error::Invalid {
-                message: "a table has one PRIMARY KEY".to_owned(),
-                hint: Some("a key of several columns is written PRIMARY KEY (a, b)"),
+                message: "a table can have only one PRIMARY KEY".to_owned(),
+                hint: Some("for a composite key, use PRIMARY KEY (a, b)"),
             }),
         }
     }
@@ -216,7 +219,7 @@ impl Columns {
         for name in &primary_key {
             if !seen.insert(name) {
                 return Err(Error::invalid(format!(
-                    "column '{name}' is named twice in PRIMARY KEY"
+                    "column '{name}' is specified more than once in PRIMARY KEY"
                 )));
             }
             match self.columns.iter_mut().find(|column| column.name == *name) {
@@ -232,7 +235,8 @@ impl Columns {
     }
 }
 
-/// The name of a constraint that is not there, if one comes next; a column may have such a name as well.
+/// Returns the keyword of the unsupported table constraint that comes next, if any. A column may be named after such a
+/// keyword, so this looks further ahead.
 fn table_constraint(input: &Input<'_>) -> Option<String> {
     let constraint = [
         "CONSTRAINT",
@@ -250,7 +254,7 @@ fn table_constraint(input: &Input<'_>) -> Option<String> {
         .parser
         .peek_nth_token_ref(constraint.split(' ').count())
         .token;
-    // A column is followed by its type: a word, as the name of a constraint, but never a parenthesis.
+    // A column name is followed by its type. A type is a word, like a constraint name, but never a parenthesis.
     let is_constraint = match constraint {
         "CONSTRAINT" => {
             let is_key = || input.parser.peek_nth_token_ref(4).token == Token::LParen;
@@ -266,12 +270,13 @@ fn table_constraint(input: &Input<'_>) -> Option<String> {
     is_constraint.then(|| constraint.to_owned())
 }
 
+/// A column definition, and whether it has an inline PRIMARY KEY.
 struct ReadColumn {
     column: NewColumn,
     is_key: bool,
 }
 
-/// `name TYPE clause…`, as in CREATE TABLE and ADD COLUMN.
+/// Parses `name TYPE clause…` in CREATE TABLE and ADD COLUMN.
 fn column(input: &mut Input<'_>) -> Result<ReadColumn, Error> {
     let name = input.new_name("the name of a column")?;
     let (data_type, max_chars) = data_type(input)?;
@@ -290,7 +295,7 @@ fn column(input: &mut Input<'_>) -> Result<ReadColumn, Error> {
     }
     if is_generated && data_type != DataType::BigInt {
         return Err(Error::Invalid {
-            message: format!("column '{name}' must be BIGINT to be generated"),
+            message: format!("generated column '{name}' must be BIGINT"),
             hint: Some("generated numbers come from SNOWFLAKE_ID() and need 64 bits"),
         });
     }
@@ -316,7 +321,7 @@ fn data_type(input: &mut Input<'_>) -> Result<(DataType, Option<u32>), Error> {
     Ok((column.data_type, column.max_chars))
 }
 
-/// What may follow the type of a column, each at most once.
+/// The clauses that follow a column's type. Each may appear at most once.
 #[derive(Default)]
 struct Clauses {
     nullable: Option<bool>,
@@ -326,7 +331,7 @@ struct Clauses {
 }
 
 impl Clauses {
-    /// Reads one clause; false if none comes next.
+    /// Parses one clause. Returns false if no clause follows.
     fn read(&mut self, input: &mut Input<'_>) -> Result<bool, Error> {
         if input.eat("PRIMARY KEY") {
             once(!self.is_key, "PRIMARY KEY")?;
@@ -348,7 +353,7 @@ impl Clauses {
             input.expect("AS")?;
             input.expect("IDENTITY")?;
             if *input.token() == Token::LParen {
-                return Err(Error::unsupported("options of IDENTITY"));
+                return Err(Error::unsupported("IDENTITY with options"));
             }
             self.generate()?;
         } else if let Some(clause) = unknown_clause(input) {
@@ -376,7 +381,9 @@ fn once(is_first: bool, clause: &str) -> Result<(), Error> {
     if is_first {
         Ok(())
     } else {
-        Err(Error::invalid(format!("{clause} is written twice")))
+        Err(Error::invalid(format!(
+            "{clause} is specified more than once"
+        )))
     }
 }
 
@@ -387,7 +394,7 @@ fn default(input: &mut Input<'_>) -> Result<Expr, Error> {
     Ok(expr)
 }
 
-/// A clause of other databases, for a better message than that something unexpected was found.
+/// Recognizes the column clauses of other databases, so that the error names the clause instead of an unexpected token.
 fn unknown_clause(input: &Input<'_>) -> Option<String> {
     const KNOWN: [&str; 14] = [
         "UNIQUE",
@@ -408,10 +415,10 @@ fn unknown_clause(input: &Input<'_>) -> Option<String> {
     KNOWN
         .into_iter()
         .find(|words| input.is(words))
-        .map(|words| format!("{words} of a column"))
+        .map(|words| format!("{words} in a column definition"))
 }
 
-/// After `ALTER TABLE`.
+/// Parses the rest of `ALTER TABLE`.
 pub(crate) fn alter_table(input: &mut Input<'_>) -> Result<Statement, Error> {
     if input.is("IF EXISTS") {
         return Err(Error::unsupported("IF EXISTS in ALTER TABLE"));
@@ -420,8 +427,8 @@ pub(crate) fn alter_table(input: &mut Input<'_>) -> Result<Statement, Error> {
     let change = alter_change(input)?;
     if *input.token() == Token::Comma {
         return Err(Error::UnsupportedClause {
-            clause: "several changes in one ALTER TABLE".to_owned(),
-            hint: Some("write one statement for each change"),
+            clause: "more than one change in ALTER TABLE".to_owned(),
+            hint: Some("use one statement for each change"),
         });
     }
     Ok(Statement::AlterTable { table, change })
@@ -545,14 +552,14 @@ fn alter_column(input: &mut Input<'_>) -> Result<AlterTable, Error> {
     } else if input.is("TYPE") || input.is("SET DATA TYPE") {
         Err(Error::UnsupportedClause {
             clause: "ALTER COLUMN … TYPE".to_owned(),
-            hint: Some("write MODIFY COLUMN name TYPE"),
+            hint: Some("use MODIFY COLUMN name TYPE"),
         })
     } else {
         Err(input.expected("SET NOT NULL, DROP NOT NULL, SET DEFAULT or DROP DEFAULT"))
     }
 }
 
-/// After `DROP [kind] TABLE`.
+/// Parses the rest of `DROP [USER | SHARED | STREAM] TABLE`.
 pub(crate) fn drop_table(
     input: &mut Input<'_>,
     kind: Option<TableKind>,
@@ -569,7 +576,9 @@ pub(crate) fn drop_table(
 fn dropped(input: &mut Input<'_>, what: &str) -> Result<TableRef, Error> {
     let name = input.table("a name")?;
     if *input.token() == Token::Comma {
-        return Err(Error::unsupported(format!("several names in DROP {what}")));
+        return Err(Error::unsupported(format!(
+            "more than one name in DROP {what}"
+        )));
     }
     if let Some(word @ ("CASCADE" | "RESTRICT" | "PURGE")) = input.word(0).as_deref() {
         return Err(Error::unsupported(format!("{word} in DROP {what}")));
@@ -577,12 +586,12 @@ fn dropped(input: &mut Input<'_>, what: &str) -> Result<TableRef, Error> {
     Ok(name)
 }
 
-/// After `CREATE [OR REPLACE] VIEW`.
+/// Parses the rest of `CREATE [OR REPLACE] VIEW`.
 pub(crate) fn create_view(input: &mut Input<'_>, replace: bool) -> Result<Statement, Error> {
     if input.is("IF NOT EXISTS") {
         return Err(Error::UnsupportedClause {
             clause: "CREATE VIEW IF NOT EXISTS".to_owned(),
-            hint: Some("write CREATE OR REPLACE VIEW"),
+            hint: Some("use CREATE OR REPLACE VIEW"),
         });
     }
     let view = input.new_table("the name of a view")?;
@@ -593,7 +602,9 @@ pub(crate) fn create_view(input: &mut Input<'_>, replace: bool) -> Result<Statem
     }
     let mut seen = BTreeSet::new();
     if let Some(column) = columns.iter().find(|column| !seen.insert(*column)) {
-        return Err(Error::invalid(format!("column '{column}' is named twice")));
+        return Err(Error::invalid(format!(
+            "column '{column}' is specified more than once"
+        )));
     }
     columns
         .iter()
@@ -611,7 +622,7 @@ pub(crate) fn create_view(input: &mut Input<'_>, replace: bool) -> Result<Statem
     })))
 }
 
-/// After `DROP VIEW`.
+/// Parses the rest of `DROP VIEW`.
 pub(crate) fn drop_view(input: &mut Input<'_>) -> Result<Statement, Error> {
     let if_exists: IfExists = input.if_exists();
     let view = dropped(input, "VIEW")?;

@@ -1,7 +1,8 @@
-//! Arithmetic of decimals: the digits that a result has, and its value. Queries with and without the planner use it.
+//! Decimal arithmetic: the precision, scale and value of a result. Queries use it with and without the planner.
 //!
-//! A result is exact while its type has fewer than 38 digits. Beyond that, digits after the point give way to those before
-//! it, as in SQL Server, but 18 of them stay. Halves are rounded away from zero; a value that does not fit is an error.
+//! A result is exact as long as its type has fewer than 38 digits. Beyond that, the scale is reduced to make room for
+//! the integer part, as in SQL Server, but not below 18. Ties are rounded away from zero. A value that does not fit is
+//! an error.
 
 use std::fmt::{Display, LowerExp};
 use std::sync::LazyLock;
@@ -14,15 +15,15 @@ pub use crate::expr::Arithmetic;
 
 const PRECISION_MAX: u8 = Decimal::PRECISION_MAX;
 
-/// Digits after the point of a result that is rounded. With the fewest, every BIGINT fits before it.
+/// The scale range of a rounded result. At the minimum scale, every BIGINT fits into the integer part.
 const ROUNDED_SCALE_MIN: u8 = 18;
 const ROUNDED_SCALE_MAX: u8 = 20;
 
-/// A dividend with this many digits before the point, as of DECIMAL(38,0), leaves room for fewer after it.
+/// A dividend with this many integer digits, such as a DECIMAL(38,0), gets the smaller quotient scale below.
 const HUGE_WHOLE_DIGITS: u8 = 38;
 const HUGE_QUOTIENT_SCALE: u8 = 10;
 
-/// The type of a decimal.
+/// The precision and scale of a decimal type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Digits {
     pub precision: u8,
@@ -30,7 +31,7 @@ pub struct Digits {
 }
 
 impl Digits {
-    /// The smallest type that holds the number as it is written.
+    /// Returns the smallest type that holds `number` at its own scale.
     #[must_use]
     pub fn of(number: Decimal) -> Self {
         let log = number.unscaled().unsigned_abs().checked_ilog10();
@@ -42,7 +43,7 @@ impl Digits {
         }
     }
 
-    /// The type that holds each value of an integer or decimal type.
+    /// Returns the decimal type that holds every value of an integer or decimal type.
     #[must_use]
     pub const fn of_type(data_type: DataType) -> Option<Self> {
         let (precision, scale) = match data_type {
@@ -63,13 +64,13 @@ impl Digits {
         }
     }
 
-    /// Digits before the point.
+    /// Returns the number of digits before the decimal point.
     #[must_use]
     pub const fn whole(self) -> u8 {
         self.precision.saturating_sub(self.scale)
     }
 
-    /// The type of a value that is of either type.
+    /// Returns the common supertype of the two types.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
         self.fitted(
@@ -79,7 +80,7 @@ impl Digits {
         )
     }
 
-    /// The type of `self operator other`.
+    /// Returns the result type of `self operator other`.
     #[must_use]
     pub fn result(self, operator: Arithmetic, other: Self) -> Self {
         let (left, right) = (self.whole(), other.whole());
@@ -97,7 +98,8 @@ impl Digits {
         self.fitted(other, whole, scale)
     }
 
-    /// The type nearest to one with these digits, for a result of `self` and `other`.
+    /// Returns the type closest to `whole` integer digits and `scale` that fits into 38 digits, for a result computed
+    /// from `self` and `other`.
     fn fitted(self, other: Self, whole: u8, scale: u8) -> Self {
         if whole + scale < PRECISION_MAX {
             return Self {
@@ -105,7 +107,7 @@ impl Digits {
                 scale,
             };
         }
-        // Who declares DECIMAL(38,30) has chosen the digits after the point.
+        // An operand declared as, for example, DECIMAL(38,30) has an explicitly chosen scale, which is preserved.
         let chosen = [self, other]
             .into_iter()
             .filter(|own| own.precision == PRECISION_MAX);
@@ -128,7 +130,7 @@ fn rounded_scale(whole: u8) -> u8 {
         .clamp(ROUNDED_SCALE_MIN, ROUNDED_SCALE_MAX)
 }
 
-/// `left operator right` with `scale` digits after the point.
+/// Computes `left operator right`, rounded to `scale`.
 pub fn compute(
     operator: Arithmetic,
     left: Decimal,
@@ -138,7 +140,7 @@ pub fn compute(
     if right.unscaled() == 0 && matches!(operator, Arithmetic::Divide | Arithmetic::Remainder) {
         return Err(Error::DivisionByZero);
     }
-    // Products of two numbers of 38 digits, and sums of two such products, fit into 256 bits.
+    // The product of two 38-digit numbers, and the sum of two such products, fit into 256 bits.
     let (a, b) = (I256::new(left.unscaled()), I256::new(right.unscaled()));
     let finer = left.scale().max(right.scale());
     let aligned =
@@ -158,7 +160,7 @@ pub fn compute(
     narrowed(quotient(exact, I256::ONE, exact_scale, scale), scale)
 }
 
-/// `dividend / divisor`, brought from one scale to another and rounded.
+/// Computes `dividend / divisor`, rescaled from scale `from` to scale `to` and rounded.
 fn quotient(dividend: I256, divisor: I256, from: u8, to: u8) -> Option<I256> {
     let (dividend, divisor) = match to.checked_sub(from) {
         Some(more) => (with_zeros(dividend, more)?, divisor),
@@ -175,7 +177,7 @@ fn quotient(dividend: I256, divisor: I256, from: u8, to: u8) -> Option<I256> {
 }
 
 fn with_zeros(number: I256, zeros: u8) -> Option<I256> {
-    // A checked product of 256 bits costs a division.
+    // A checked 256-bit multiplication costs a division, so skip the check when overflow is impossible.
     if zeros <= PRECISION_MAX && i128::try_from(number).is_ok() {
         return Some(number * power_of_ten(zeros));
     }
@@ -195,7 +197,7 @@ fn narrowed(unscaled: Option<I256>, scale: u8) -> Result<Decimal, Error> {
         .ok_or(Error::Overflow)
 }
 
-/// The nearest number of another type.
+/// Rounds `number` to the nearest value of the type `target`.
 pub fn round(number: Decimal, target: Digits) -> Result<Decimal, Error> {
     let unscaled = quotient(
         number.unscaled().into(),
@@ -209,9 +211,10 @@ pub fn round(number: Decimal, target: Digits) -> Result<Decimal, Error> {
     })
 }
 
-/// A float by the digits that it shows: 0.285 is rounded to 0.29, although the DOUBLE is a little less.
+/// Converts a float using its shortest decimal representation: 0.285 rounds to 0.29, although the DOUBLE is slightly
+/// less than 0.285.
 pub fn from_float(number: impl LowerExp + Display, target: Digits) -> Result<Decimal, Error> {
-    // The digits of a tiny number end beyond the last place of any decimal.
+    // A tiny number has digits beyond the maximum scale, so fall back to 38 decimal places.
     let shown = format!("{number:e}")
         .parse()
         .or_else(|_| format!("{number:.38}").parse());
@@ -223,10 +226,10 @@ pub fn from_float(number: impl LowerExp + Display, target: Digits) -> Result<Dec
     )
 }
 
-/// The nearest DOUBLE.
+/// Returns the nearest DOUBLE.
 #[must_use]
 pub fn to_double(number: Decimal) -> f64 {
-    // Up to here both operands of the division are exact, so that it rounds once.
+    // Within these limits both operands of the division are exact, so the result is rounded only once.
     const UNSCALED_MAX: u128 = 1 << 53;
     const SCALE_MAX: u8 = 18;
     if number.unscaled().unsigned_abs() <= UNSCALED_MAX && number.scale() <= SCALE_MAX {
@@ -238,7 +241,7 @@ pub fn to_double(number: Decimal) -> f64 {
         .expect("the text of a decimal is a number")
 }
 
-/// Whether the nearest DOUBLE shows the same number.
+/// Returns whether `number` survives a round trip through DOUBLE.
 #[must_use]
 pub fn fits_double(number: Decimal) -> bool {
     const ALWAYS_BELOW: u128 = 10_u128.pow(f64::DIGITS);
@@ -246,8 +249,8 @@ pub fn fits_double(number: Decimal) -> bool {
         || format!("{:e}", to_double(number)).parse() == Ok(number)
 }
 
-/// A number of SQL text as a decimal. `None` if it is a DOUBLE: it has more than 38 digits, or an exponent and no more
-/// digits than a DOUBLE shows.
+/// Parses a numeric literal as a decimal. Returns `None` if the literal is a DOUBLE: it has more than 38 digits, or it
+/// has an exponent and a DOUBLE can represent it.
 #[must_use]
 pub fn literal(written: &str) -> Option<Decimal> {
     let number = written.parse().ok()?;

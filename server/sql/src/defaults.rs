@@ -1,12 +1,11 @@
-//! Defaults of columns: constant expressions, kept as text.
+//! Compiles column defaults, which the catalog stores as SQL text.
 
 use kalam_model::ColumnDef;
 
 use crate::error::Error;
 use crate::expr::{ColumnScope, Expr, compile};
 
-/// The compiled default of a column, if it has one. Its value for a row is
-/// [`assign`](Expr::assign)`(&RowValues::NONE, …)`.
+/// Compiles the default of `column`, if it has one. Evaluate it with [`Expr::assign`] and `RowValues::NONE`.
 pub fn compile_default(column: &ColumnDef) -> Result<Option<Expr>, Error> {
     let Some(text) = &column.default else {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! What sqlparser must know about our SQL: close to PostgreSQL, with fewer reserved words.
+//! KalamDB's sqlparser dialect. It is close to PostgreSQL's, with fewer reserved words.
 
 use std::cell::Cell;
 
@@ -11,32 +11,34 @@ use sqlparser::keywords::{Keyword, RESERVED_FOR_IDENTIFIER};
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
-/// Levels of parentheses, subqueries, function calls and prefix operators.
+/// The maximum nesting depth of parentheses, subqueries, function calls and prefix operators.
 pub const NESTING_MAX: usize = 96;
 
-/// Longest chain of AND or OR that is kept as written, left-deep. Longer ones become balanced trees of the same
-/// meaning, because a tree of 10,000 levels could not even be dropped on a small stack.
+/// The longest AND or OR chain that stays a left-deep tree. Longer chains become equivalent balanced trees, because
+/// even dropping a tree of 10,000 levels would overflow a small stack.
 pub(crate) const LEFT_DEEP_MAX: usize = 8;
 
-/// `^` binds more tightly than `*`, whose precedence is 40, and less than a sign: `-2 ^ 2` is 4, as in PostgreSQL.
+/// `^` binds more tightly than `*` (precedence 40) and less tightly than unary minus: `-2 ^ 2` is 4, as in PostgreSQL.
 const POWER_PRECEDENCE: u8 = 41;
 
-/// One parse. sqlparser tries alternatives one after the other, which on malformed text can take time exponential in
-/// the nesting; the budget ends that.
+/// The dialect, with the state of a single parse.
+///
+/// sqlparser backtracks, which on malformed input can take time exponential in the nesting depth. A step budget bounds
+/// that time.
 #[derive(Debug, Default)]
 pub(crate) struct KalamDialect {
     steps_left: Cell<usize>,
-    /// `OPTIONS (` after a table is a clause of the statement and no alias.
+    /// Whether `OPTIONS (` after a table name starts a clause instead of being a table alias.
     options_follow: Cell<bool>,
 }
 
 impl KalamDialect {
-    /// Allows for the parse of that many tokens. Honest statements visit a token once or twice.
+    /// Resets the step budget for a statement of `tokens` tokens. A normal statement visits each token once or twice.
     pub fn allow(&self, tokens: usize) {
         self.steps_left.set(20_000 + 4 * tokens);
     }
 
-    /// The query that is read next may be followed by OPTIONS.
+    /// Allows the next query to be followed by an OPTIONS clause.
     pub fn options_follow(&self) {
         self.options_follow.set(true);
     }
@@ -47,7 +49,7 @@ impl KalamDialect {
                 self.steps_left.set(left);
                 Ok(())
             }
-            // The one error that sqlparser does not answer by trying something else.
+            // This is the only error after which sqlparser does not backtrack.
             None => Err(ParserError::RecursionLimitExceeded),
         }
     }
@@ -58,7 +60,7 @@ impl Dialect for KalamDialect {
         ch == '"'
     }
 
-    // Letters beyond ASCII are read so that the error can name the whole word.
+    // Non-ASCII letters are accepted here so that the later error can quote the whole identifier.
     fn is_identifier_start(&self, ch: char) -> bool {
         ch.is_alphabetic() || ch == '_'
     }
@@ -119,7 +121,7 @@ impl Dialect for KalamDialect {
         true
     }
 
-    // Parsed in order to be refused by name.
+    // Parsed only so that the error can name the clause.
     fn supports_update_order_by(&self) -> bool {
         true
     }
@@ -131,7 +133,7 @@ impl Dialect for KalamDialect {
         explicit || (!is_clause && self.is_table_alias(kw, parser))
     }
 
-    /// Words whose own syntax failed are not tried again as names of functions.
+    /// Stops sqlparser from retrying these keywords as function names after their own syntax failed to parse.
     fn is_reserved_for_identifier(&self, keyword: Keyword) -> bool {
         RESERVED_FOR_IDENTIFIER.contains(&keyword)
             || matches!(
@@ -143,17 +145,17 @@ impl Dialect for KalamDialect {
     fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
         let next = &parser.peek_nth_token_ref(0).token;
         if matches!(next, Token::Arrow | Token::LongArrow) {
-            // Like `||`, and before any comparison.
+            // Same precedence as `||`, which is higher than that of comparisons.
             return Some(Ok(self.prec_value(Precedence::MulDivModOp)));
         }
         if matches!(next, Token::CustomBinaryOperator(_)) {
-            // `<->` and `<#>`: after arithmetic and before any comparison, as in PostgreSQL.
+            // `<->` and `<#>` bind less tightly than arithmetic and more tightly than comparisons, as in PostgreSQL.
             return Some(Ok(self.prec_value(Precedence::Pipe)));
         }
         if *next == Token::Caret {
             return Some(Ok(POWER_PRECEDENCE));
         }
-        // `x NOT NULL` is no operator: after a default it is the next clause of the column.
+        // `x NOT NULL` is not an operator: after a DEFAULT expression, it starts the next column clause.
         let is_not_null = is_keyword(next, Keyword::NOT)
             && is_keyword(&parser.peek_nth_token_ref(1).token, Keyword::NULL);
         is_not_null.then(|| Ok(self.prec_unknown()))
@@ -175,13 +177,13 @@ impl Dialect for KalamDialect {
         };
         let next = &parser.peek_nth_token_ref(1).token;
         match word.keyword {
-            // A function without parentheses.
+            // CURRENT_USER may be called without parentheses.
             Keyword::CURRENT_USER if !matches!(next, Token::LParen | Token::Period) => Some(
                 parser
                     .parse_identifier()
                     .map(|name| Expr::Function(call(name.into(), Vec::new()))),
             ),
-            // A column of that name, unless a literal follows.
+            // INTERVAL is a column name unless a literal follows.
             Keyword::INTERVAL
                 if !matches!(next, Token::SingleQuotedString(_) | Token::Number(..)) =>
             {
@@ -225,7 +227,8 @@ impl Dialect for KalamDialect {
     }
 }
 
-/// `IS [NOT] DISTINCT FROM`, which binds as `IS` does: the parser would take a following AND into its right side.
+/// Parses `IS [NOT] DISTINCT FROM` with the precedence of `IS`. sqlparser would include a following AND in the right
+/// operand.
 fn parse_is_distinct(
     parser: &mut Parser<'_>,
     left: &Expr,
@@ -250,7 +253,7 @@ fn parse_is_distinct(
     }))
 }
 
-/// `#`, which sqlparser reads in its own dialect for PostgreSQL only.
+/// Parses the XOR operator `#`, which sqlparser supports only in its own PostgreSQL dialect.
 fn parse_xor(parser: &mut Parser<'_>, left: &Expr, precedence: u8) -> Result<Expr, ParserError> {
     parser.advance_token();
     Ok(Expr::BinaryOp {
@@ -264,7 +267,7 @@ fn is_keyword(token: &Token, keyword: Keyword) -> bool {
     matches!(token, Token::Word(word) if word.keyword == keyword)
 }
 
-/// Operators of the chain at the root of `expr`, counted up to the limit.
+/// Counts the operators in the chain at the root of `expr`, up to [`LEFT_DEEP_MAX`].
 fn chain_length(mut expr: &Expr, operator: &BinaryOperator) -> usize {
     let mut length = 0;
     while let Expr::BinaryOp { left, op, .. } = expr
@@ -294,7 +297,7 @@ fn chain_terms(mut expr: Expr, operator: &BinaryOperator) -> Vec<Expr> {
     }
 }
 
-/// The terms in order, in a tree as flat as can be.
+/// Joins `terms` with `operator` into a balanced tree, preserving their order.
 #[must_use]
 pub fn balanced(mut terms: Vec<Expr>, operator: &BinaryOperator) -> Expr {
     while terms.len() > 1 {
@@ -315,7 +318,7 @@ pub fn balanced(mut terms: Vec<Expr>, operator: &BinaryOperator) -> Expr {
     terms.pop().expect("a chain has at least one term")
 }
 
-/// A plain call of a function.
+/// Builds the AST of a function call without any modifiers.
 #[must_use]
 pub fn call(name: ObjectName, args: Vec<Expr>) -> Function {
     let args = args.into_iter().map(FunctionArgExpr::Expr);

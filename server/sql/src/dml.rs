@@ -1,4 +1,5 @@
-//! INSERT, UPDATE and DELETE: from sqlparser's tree, with every field accounted for.
+//! Converts sqlparser's AST of INSERT, UPDATE and DELETE into statements. Every AST field is either used or rejected,
+//! so no clause is silently ignored.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use crate::statement::{
 };
 use crate::token_reader::{Input, fold};
 
-/// Stands at INSERT.
+/// Parses an INSERT, starting at the keyword.
 pub(crate) fn insert(input: &mut Input<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_insert(token);
@@ -66,7 +67,7 @@ fn convert_insert(insert: ast::Insert) -> Result<Statement, Error> {
     })))
 }
 
-/// Refuses what INSERT does not have here.
+/// Rejects the INSERT clauses that KalamDB does not support.
 fn check_insert(insert: &ast::Insert) -> Result<(), Error> {
     let ast::Insert {
         insert_token: _,
@@ -119,7 +120,7 @@ fn check_insert(insert: &ast::Insert) -> Result<(), Error> {
         "PARTITION",
     )?;
     refuse(output.is_some(), "OUTPUT")?;
-    refuse(priority.is_some(), "a priority of INSERT")?;
+    refuse(priority.is_some(), "a priority modifier in INSERT")?;
     refuse(settings.is_some(), "SETTINGS")?;
     refuse(format_clause.is_some(), "FORMAT")?;
     refuse(
@@ -131,9 +132,9 @@ fn check_insert(insert: &ast::Insert) -> Result<(), Error> {
     )
 }
 
-const UPSERT_HINT: &str = "write INSERT … ON CONFLICT (key) DO UPDATE SET … or DO NOTHING";
+const UPSERT_HINT: &str = "use INSERT … ON CONFLICT (key) DO UPDATE SET … or DO NOTHING";
 
-/// `columns` is 0 if the statement names none.
+/// Converts the VALUES list or query of an INSERT. `columns` is 0 if the statement has no column list.
 fn convert_source(mut source: Box<ast::Query>, columns: usize) -> Result<InsertSource, Error> {
     check_query(&mut source)?;
     let is_plain =
@@ -162,7 +163,7 @@ fn convert_source(mut source: Box<ast::Query>, columns: usize) -> Result<InsertS
     Ok(InsertSource::Values(rows))
 }
 
-/// `DEFAULT` as a whole cell reads like a column of that name, which a cell cannot contain.
+/// Converts an assigned value. sqlparser parses a bare `DEFAULT` as a column name, so it is recognized here.
 fn cell(expr: Expr) -> Cell {
     match expr {
         Expr::Identifier(name)
@@ -233,7 +234,7 @@ fn convert_assignments(assignments: Vec<ast::Assignment>) -> Result<Vec<Assignme
     for assignment in &converted {
         if !columns.insert(&assignment.column) {
             return Err(Error::invalid(format!(
-                "column '{}' is set twice",
+                "column '{}' is assigned more than once",
                 assignment.column
             )));
         }
@@ -249,7 +250,7 @@ fn convert_returning(
     Ok(items)
 }
 
-/// Stands at UPDATE.
+/// Parses an UPDATE, starting at the keyword.
 pub(crate) fn update(input: &mut Input<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_update(token);
@@ -286,7 +287,7 @@ pub(crate) fn update(input: &mut Input<'_>) -> Result<Statement, Error> {
     })))
 }
 
-/// Stands at DELETE.
+/// Parses a DELETE, starting at the keyword.
 pub(crate) fn delete(input: &mut Input<'_>) -> Result<Statement, Error> {
     let token = input.parser.next_token();
     let result = input.parser.parse_delete(token);
@@ -306,7 +307,7 @@ pub(crate) fn delete(input: &mut Input<'_>) -> Result<Statement, Error> {
         return Err(Error::unsupported("this form of DELETE"));
     };
     refuse(!optimizer_hints.is_empty(), "an optimizer hint")?;
-    refuse(!tables.is_empty(), "DELETE of several tables")?;
+    refuse(!tables.is_empty(), "DELETE from several tables")?;
     refuse(using.is_some(), "DELETE … USING")?;
     refuse(output.is_some(), "OUTPUT")?;
     refuse(!order_by.is_empty(), "ORDER BY in DELETE")?;
@@ -327,7 +328,7 @@ pub(crate) fn delete(input: &mut Input<'_>) -> Result<Statement, Error> {
     })))
 }
 
-/// The one table that a statement is about, and its alias.
+/// Returns the single target table of a statement, and its alias.
 pub(crate) fn target(
     table: TableWithJoins,
     statement: &str,
@@ -355,10 +356,10 @@ pub(crate) fn target(
         !with_hints.is_empty() || !index_hints.is_empty(),
         "a table hint",
     )?;
-    refuse(version.is_some(), "a version of a table")?;
+    refuse(version.is_some(), "a table version")?;
     refuse(with_ordinality, "WITH ORDINALITY")?;
     refuse(!partitions.is_empty(), "PARTITION")?;
-    refuse(json_path.is_some(), "a path into a table")?;
+    refuse(json_path.is_some(), "a JSON path after a table name")?;
     refuse(sample.is_some(), "TABLESAMPLE")?;
     let alias = match alias {
         None => None,
@@ -397,7 +398,7 @@ fn table_ref(name: &ObjectName) -> Result<TableRef, Error> {
             name: fold(table),
         }),
         _ => Err(Error::invalid(format!(
-            "`{name}` has too many parts: a table is named namespace.name"
+            "`{name}` has too many parts: expected namespace.table"
         ))),
     }
 }
@@ -413,14 +414,18 @@ fn simple_column(parts: &[ast::Ident]) -> Result<String, Error> {
             check_identifier(&column.value)?;
             Ok(fold(column))
         }
-        _ => Err(Error::invalid("a column is named here without its table")),
+        _ => Err(Error::invalid(
+            "a column name cannot be qualified with a table here",
+        )),
     }
 }
 
 fn check_distinct(columns: &[String]) -> Result<(), Error> {
     let mut seen = BTreeSet::new();
     match columns.iter().find(|column| !seen.insert(*column)) {
-        Some(column) => Err(Error::invalid(format!("column '{column}' is named twice"))),
+        Some(column) => Err(Error::invalid(format!(
+            "column '{column}' is specified more than once"
+        ))),
         None => Ok(()),
     }
 }

@@ -1,44 +1,44 @@
-//! What can be wrong with a statement, an expression or a parameter.
+//! Errors in statements, expressions and parameters.
 
 use kalam_link_core::{DataType, DecimalError, ErrorCode, ServerError};
 use kalam_model::NameError;
 
-/// Why a statement was not parsed, compiled or evaluated. No variant holds a password.
+/// An error from parsing, compiling or evaluating SQL. No variant ever contains a password.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     // Statements.
-    #[error("the request holds no statement")]
+    #[error("the request contains no statement")]
     Empty,
-    /// Line and column count from 1 in the text that was given.
+    /// A syntax error. Line and column are 1-based positions in the request's SQL text.
     #[error("{message} at line {line}, column {column}")]
     Syntax {
         message: String,
         line: u64,
         column: u64,
     },
-    /// Known SQL that KalamDB does not have.
+    /// Valid SQL that KalamDB does not support.
     #[error("{clause} is not supported")]
     UnsupportedClause {
         clause: String,
         hint: Option<&'static str>,
     },
-    /// A form of earlier versions; `hint` names what to write instead.
-    #[error("{what} is no longer part of the language")]
+    /// Syntax from an earlier KalamDB version. `hint` names the replacement.
+    #[error("{what} is no longer supported")]
     Replaced {
         what: &'static str,
         hint: &'static str,
     },
-    /// Understood, but contradicts itself or a rule of the language.
+    /// A statement that parses, but contradicts itself or violates a rule of the language.
     #[error("{message}")]
     Invalid {
         message: String,
         hint: Option<&'static str>,
     },
-    /// An option of WITH or TBLPROPERTIES that does not exist.
-    #[error("unknown option `{option}` of {of}")]
+    /// An unknown option in WITH or TBLPROPERTIES.
+    #[error("unknown option `{option}` for {of}")]
     UnknownOption { option: String, of: &'static str },
-    /// An option whose value has the wrong form.
-    #[error("invalid value of option `{option}`: {reason}")]
+    /// An option with a malformed value.
+    #[error("invalid value for option `{option}`: {reason}")]
     OptionValue { option: String, reason: String },
     #[error(transparent)]
     Name(#[from] NameError),
@@ -48,13 +48,13 @@ pub enum Error {
     TooMany { what: &'static str, max: usize },
     #[error("the statement is longer than {max} bytes")]
     TooLong { max: usize },
-    /// One statement of several; `index` counts from 1.
+    /// An error in one statement of a batch. `index` is 1-based.
     #[error("Statement {index} failed: {source}")]
     Batch { index: usize, source: Box<Error> },
 
     // Expressions.
-    /// The expression is beyond what is evaluated without a planner: plan it with DataFusion. Never shown to a user
-    /// but where a constant is required.
+    /// The expression needs the planner, so the caller should fall back to DataFusion. Users see this error only where
+    /// there is no fallback, such as where a constant is required.
     #[error("{0} cannot be evaluated here")]
     NotSimple(String),
     #[error("column not found: `{column}`")]
@@ -63,7 +63,7 @@ pub enum Error {
     UnknownFunction { function: String },
     #[error("{function} does not take {given} argument(s)")]
     ArgumentCount { function: String, given: usize },
-    /// Operand or argument types that do not fit.
+    /// Incompatible operand or argument types.
     #[error("{message}")]
     Type { message: String },
     #[error("value out of range for {data_type}")]
@@ -72,17 +72,17 @@ pub enum Error {
     Overflow,
     #[error("division by zero")]
     DivisionByZero,
-    #[error("{operation} gives more than {bytes_max} bytes")]
+    #[error("the result of {operation} exceeds {bytes_max} bytes")]
     TextBytes {
         operation: &'static str,
         bytes_max: usize,
     },
-    /// More text than [`Effort`](crate::Effort) allows for.
+    /// The evaluation exhausted its [`ScanBudget`](crate::ScanBudget).
     #[error(
-        "the expression compares too much text: long values, often, or with long patterns that have `_` inside"
+        "the expression scans too much text: it compares long values many times, or matches them against long patterns that contain `_`"
     )]
     TooMuchText,
-    /// Text or another value that has no meaning in the type.
+    /// A value that cannot be converted to the type.
     #[error("'{shown}' is not a valid {data_type}")]
     InvalidValue { shown: String, data_type: DataType },
     #[error("value of column '{column}' is longer than {max} characters")]
@@ -95,9 +95,9 @@ pub enum Error {
     // Parameters.
     #[error("parameter ${index} is missing")]
     MissingParameter { index: usize },
-    #[error("{given} parameters were given, the statement uses {used}")]
+    #[error("{given} parameters were given, but the statement uses {used}")]
     SuperfluousParameters { given: usize, used: usize },
-    #[error("{shown} looks like {likely}, but a number for a {data_type} counts {unit}")]
+    #[error("{shown} looks like {likely}, but a numeric {data_type} is in {unit}")]
     TimeUnit {
         shown: String,
         likely: &'static str,
@@ -109,7 +109,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether the planner may evaluate what could not be evaluated here.
+    /// Returns whether the caller should retry the evaluation with the planner.
     #[must_use]
     pub const fn is_for_planner(&self) -> bool {
         matches!(self, Self::NotSimple(_) | Self::TooMuchText)
@@ -154,7 +154,7 @@ impl Error {
         }
     }
 
-    /// What to do about it, where there is something to say.
+    /// Returns advice on how to fix the error, if there is any.
     #[must_use]
     pub fn hint(&self) -> Option<&'static str> {
         match self {
@@ -164,10 +164,10 @@ impl Error {
             | Self::Column { source, .. }
             | Self::Parameter { source, .. } => source.hint(),
             Self::Decimal(DecimalError::Rounded) => {
-                Some("write the number as text: '12345678901234567.89'")
+                Some("pass the number as a string: '12345678901234567.89'")
             }
             Self::TimeUnit { .. } => Some(
-                "convert the number, or send ISO 8601 text: '2026-01-31T18:30:00', '2026-01-31', '18:30'",
+                "convert the number, or send an ISO 8601 string: '2026-01-31T18:30:00', '2026-01-31', '18:30'",
             ),
             _ => None,
         }

@@ -1,4 +1,4 @@
-//! Evaluation of compiled expressions: three-valued logic, and nothing allocated for columns and constants.
+//! Evaluates compiled expressions with SQL's three-valued logic. Columns and constants are borrowed, never copied.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -22,13 +22,13 @@ use scan_budget::Effort;
 
 static NULL: Value = Value::Null;
 
-/// Bytes of text that one operation may give.
+/// The maximum size in bytes of a string that one operation may produce.
 pub const TEXT_BYTES_MAX: usize = 64 << 20;
 
-/// What an evaluation has beside the row.
+/// The inputs of an evaluation other than the row.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'c> {
-    /// Missing where constants are folded and where a live query judges a row: nothing asks for it there.
+    /// `None` during constant folding and in live query filters, whose expressions do not depend on the statement.
     pub statement: Option<&'c EvalContext<'c>>,
     pub effort: &'c Effort,
 }
@@ -128,7 +128,7 @@ impl Typed {
         Ok(Cow::Owned(value))
     }
 
-    /// The truth value; `None` is NULL.
+    /// Evaluates the expression as a condition. `None` stands for NULL.
     pub(crate) fn truth(
         &self,
         rows: &RowValues<'_>,
@@ -194,7 +194,7 @@ impl Comparison {
     }
 }
 
-/// AND stops at FALSE, OR at TRUE: `decisive`.
+/// Evaluates AND or OR. `decisive` is the value that short-circuits: false for AND, true for OR.
 fn junction(
     operands: &[Typed],
     decisive: bool,
@@ -293,7 +293,7 @@ fn like(
     })
 }
 
-/// The text of a text value; `None` for NULL. Numbers are not taken for text.
+/// Returns the string in a TEXT, JSON or UUID value, or `None` for NULL. Numbers are not converted.
 pub(crate) fn text_of(value: Cow<'_, Value>) -> Result<Option<Cow<'_, str>>, Error> {
     Ok(Some(match value {
         Cow::Borrowed(Value::Text(text) | Value::Json(text)) => Cow::Borrowed(text.as_str()),
@@ -335,7 +335,7 @@ fn concat(
     Ok(Value::Text(text))
 }
 
-/// Appends the text of `value`, if the result stays within its limit.
+/// Appends `value` as text, or fails if the result would exceed [`TEXT_BYTES_MAX`].
 pub(crate) fn join(
     joined: &mut String,
     value: &Value,
@@ -380,7 +380,7 @@ fn case<'a>(
     otherwise.eval(rows, context)
 }
 
-/// The type of a value that takes part in an operation.
+/// Returns the type of an operand, which must not be NULL.
 pub(crate) fn type_of(value: &Value) -> Result<DataType, Error> {
     value
         .data_type()

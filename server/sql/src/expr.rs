@@ -1,7 +1,7 @@
-//! Scalar expressions, compiled once and evaluated many times over [`Value`]s without a planner.
+//! Scalar expressions that are compiled once and then evaluated over [`Value`]s without the planner.
 //!
-//! Used for VALUES, DEFAULT, SET, RETURNING and plain queries. Whatever is not understood here completely is
-//! [`Error::NotSimple`]: the caller then plans the expression with DataFusion, whose results these equal.
+//! They are used for VALUES, DEFAULT, SET, RETURNING and plain queries. An expression that is not fully supported here
+//! fails with [`Error::NeedsPlanner`], and the caller falls back to DataFusion. Both paths return the same results.
 
 use kalam_link_core::{DataType, Decimal, SeqId, UserId, Value};
 use kalam_model::{ColumnDef, TableDef, Timestamp};
@@ -26,38 +26,39 @@ pub(crate) mod types;
 
 pub(crate) use types::Ty;
 
-/// Which columns an expression may name.
+/// The columns that an expression may reference.
 #[derive(Clone, Copy, Debug)]
 pub enum ColumnScope<'a> {
-    /// No columns: VALUES and DEFAULT.
+    /// No columns, as in VALUES and DEFAULT.
     None,
-    /// The columns of one table and `_seq`, bare or qualified by the alias or, without one, by the name of the table.
+    /// The columns of one table, and `_seq`. They may be qualified by the alias, or by the table name if there is no
+    /// alias.
     Table {
         table: &'a TableDef,
         alias: Option<&'a str>,
     },
-    /// The columns of several tables, each with its alias, side by side in one row. Only the first table has `_seq`.
+    /// The columns of several joined tables, concatenated into one row. Only the first table has `_seq`.
     Tables(&'a [(&'a TableDef, Option<&'a str>)]),
-    /// The columns of one table, and `excluded.c`: the row that ON CONFLICT found in the way.
+    /// The columns of one table, and `excluded.c` for the row that ON CONFLICT prevented from being inserted.
     TableAndExcluded {
         table: &'a TableDef,
         alias: Option<&'a str>,
     },
 }
 
-/// The values that columns stand for.
+/// The row that an expression is evaluated against.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RowValues<'a> {
-    /// In column order; values beyond its end are NULL.
+    /// The values in column order. Columns beyond the end of the slice are NULL.
     pub current: &'a [Value],
     /// `_seq` of the current row.
     pub seq: SeqId,
-    /// The row that was to be inserted.
+    /// The row proposed for insertion, for ON CONFLICT.
     pub excluded: &'a [Value],
 }
 
 impl<'a> RowValues<'a> {
-    /// For expressions without columns.
+    /// An empty row, for expressions that reference no columns.
     pub const NONE: Self = Self {
         current: &[],
         seq: SeqId::ZERO,
@@ -79,23 +80,23 @@ impl<'a> RowValues<'a> {
     }
 }
 
-/// Where new ids come from: the only randomness in an expression.
+/// A generator of unique ids. It is the only source of randomness in an expression.
 pub trait IdSource: Sync {
     fn snowflake(&self, now: Timestamp) -> i64;
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16];
-    /// 26 characters of Crockford's base 32.
+    /// Returns a ULID: 26 characters of Crockford's base 32.
     fn ulid(&self, now: Timestamp) -> String;
 }
 
-/// What an expression depends on beyond the row: fixed for the whole statement.
+/// The inputs of an expression that are constant for a whole statement.
 pub struct EvalContext<'a> {
     pub now: Timestamp,
     pub user: &'a UserId,
     pub params: &'a [serde_json::Value],
-    /// Those that are not what was written.
+    /// The parameters that lost digits when the request's JSON was parsed.
     pub rounded: Option<&'a RoundedParams>,
     pub ids: &'a dyn IdSource,
-    /// For everything that is evaluated with this context.
+    /// The budget shared by all evaluations that use this context.
     pub effort: Effort,
 }
 
@@ -104,36 +105,37 @@ pub struct EvalContext<'a> {
 pub struct Expr {
     pub(crate) root: Typed,
     uses: Uses,
-    /// The whole expression if it is a number: exactly as written, also with an exponent.
+    /// The exact value, if the whole expression is a numeric literal, including one with an exponent.
     exact: Option<Decimal>,
 }
 
-/// What occurs anywhere in an expression.
+/// A summary of the features that occur anywhere in an expression.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Uses {
     pub columns: bool,
     pub parameters: bool,
     pub volatile: bool,
     pub user: bool,
-    /// DECIMAL columns, casts to DECIMAL and numbers too long for a DOUBLE, as far as they decide the type of the result.
+    /// The number of DECIMAL columns, casts to DECIMAL and literals too long for a DOUBLE that affect the result type.
     pub declared_decimals: usize,
 }
 
-/// Compiles `ast`. [`Error::NotSimple`] asks the caller to plan it with DataFusion; other errors are the user's.
+/// Compiles `ast`. On [`Error::NeedsPlanner`], the caller should fall back to DataFusion. Other errors are user errors.
 pub fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, Error> {
     compile::compile(ast, scope)
 }
 
 impl Expr {
-    /// The value for one row. Only an expression with parameters can answer [`Error::NotSimple`] here: when the type
-    /// of a parameter turns out to need the planner.
+    /// Evaluates the expression for one row. Fails with [`Error::NeedsPlanner`] only if the type of a parameter turns
+    /// out to need the planner.
     pub fn eval(&self, rows: &RowValues<'_>, context: &EvalContext<'_>) -> Result<Value, Error> {
         self.root
             .eval(rows, Context::of(context))
             .map(std::borrow::Cow::into_owned)
     }
 
-    /// The value as a client gets it: a decimal that comes from literals and integers alone is a DOUBLE.
+    /// Evaluates the expression for a result column. A decimal computed only from literals and integers is returned as
+    /// a DOUBLE.
     pub fn eval_shown(
         &self,
         rows: &RowValues<'_>,
@@ -149,7 +151,7 @@ impl Expr {
         })
     }
 
-    /// The type of [`eval_shown`](Self::eval_shown).
+    /// Returns the type of the value that [`eval_output`](Self::eval_output) returns.
     #[must_use]
     pub const fn shown_type(&self) -> Option<DataType> {
         match self.data_type() {
@@ -160,13 +162,13 @@ impl Expr {
         }
     }
 
-    /// Whether a row passes the expression as a filter: NULL does not.
+    /// Evaluates the expression as a filter, in which NULL counts as false.
     pub fn is_true(&self, rows: &RowValues<'_>, context: &EvalContext<'_>) -> Result<bool, Error> {
         Ok(self.root.truth(rows, Context::of(context))? == Some(true))
     }
 
-    /// The value as it goes into `column`: [`eval`](Self::eval) and [`coerce`], but numbers are taken as written and
-    /// a lone parameter is read as a cell of the column's type.
+    /// Evaluates the expression for assignment to `column`. This is [`eval`](Self::eval) followed by [`coerce`], except
+    /// that a numeric literal keeps its exact digits and a bare parameter is decoded as the column's type.
     pub fn assign(
         &self,
         rows: &RowValues<'_>,
@@ -183,7 +185,8 @@ impl Expr {
             Some(number) => coerce(Value::Decimal(number), column),
             None => {
                 let value = self.eval(rows, context)?;
-                // A base64 parameter in COALESCE or CASE has no column to take its type from, and arrives as text.
+                // A base64 parameter inside COALESCE or CASE cannot take its type from the column, so it arrives as
+                // text.
                 let base64 = match (&value, column.data_type) {
                     (Value::Text(text), DataType::Bytes) => {
                         self.root.node.parameter_with(text, context)
@@ -198,12 +201,12 @@ impl Expr {
         }
     }
 
-    /// The number that is the whole expression, as it is written.
+    /// Returns the exact value, if the whole expression is a numeric literal.
     pub(crate) const fn exact_number(&self) -> Option<Decimal> {
         self.exact
     }
 
-    /// Position, from 0, of the parameter that is the whole expression.
+    /// Returns the 0-based parameter index, if the whole expression is a parameter.
     #[must_use]
     pub fn parameter(&self) -> Option<usize> {
         match self.root.node {
@@ -212,7 +215,7 @@ impl Expr {
         }
     }
 
-    /// Position of the column that is the whole expression.
+    /// Returns the column index, if the whole expression is a column.
     #[must_use]
     pub fn column(&self) -> Option<usize> {
         match self.root.node {
@@ -221,32 +224,33 @@ impl Expr {
         }
     }
 
-    /// Names neither a column nor a parameter. Functions such as NOW() are constant within a statement.
+    /// Returns whether the expression has no columns or parameters. Functions such as NOW() are constant within a
+    /// statement.
     #[must_use]
     pub const fn is_constant(&self) -> bool {
         !self.uses.columns && !self.uses.parameters
     }
 
-    /// Gives another value each time: SNOWFLAKE_ID(), UUID_V7(), ULID().
+    /// Returns whether the expression calls SNOWFLAKE_ID(), UUID_V7() or ULID(), which return a new value each time.
     #[must_use]
     pub const fn is_volatile(&self) -> bool {
         self.uses.volatile
     }
 
-    /// Whether it calls CURRENT_USER().
+    /// Returns whether the expression calls CURRENT_USER().
     #[must_use]
     pub const fn reads_user(&self) -> bool {
         self.uses.user
     }
 
-    /// Type of the result; `None` if it is NULL or depends on the type of a parameter.
+    /// Returns the result type, or `None` if the result is NULL or its type depends on a parameter.
     #[must_use]
     pub const fn data_type(&self) -> Option<DataType> {
         self.root.ty.known()
     }
 }
 
-/// A part of an expression and its type.
+/// A node of an expression tree, with its type.
 #[derive(Clone, Debug)]
 pub(crate) struct Typed {
     pub node: Node,
@@ -254,7 +258,7 @@ pub(crate) struct Typed {
 }
 
 impl Typed {
-    /// Shows the node and all inside of it.
+    /// Calls `visit` for this node and all of its descendants.
     pub(crate) fn visit(&self, visit: &mut impl FnMut(&Node)) {
         visit(&self.node);
         self.parts().into_iter().for_each(|part| part.visit(visit));
@@ -268,7 +272,7 @@ impl Typed {
         self.is_column() || self.parts().into_iter().any(Self::reads_row)
     }
 
-    /// What the node is made of, in the order in which it is written.
+    /// Returns the child nodes in source order.
     pub(crate) fn parts(&self) -> Vec<&Self> {
         match &self.node {
             Node::Constant(_)
@@ -308,17 +312,17 @@ impl Typed {
     }
 }
 
-/// Negated forms (NOT IN, IS NOT NULL, …) are [`Node::Not`] around these.
+/// An operation in an expression tree. Negated forms (NOT IN, IS NOT NULL, …) are wrapped in [`Node::Not`].
 #[derive(Clone, Debug)]
 pub(crate) enum Node {
     Constant(Value),
-    /// With a type, the parameter is read as what it means beside a value of it; else it is a literal of the type that
-    /// JSON gives it.
+    /// A parameter. `data_type` is the type of the other operand, which determines how the parameter is decoded.
+    /// Without it, the parameter is treated as a literal of its JSON type.
     Parameter {
         index: usize,
         data_type: Option<DataType>,
     },
-    /// A parameter beside a literal with a point: a decimal like it, or a DOUBLE if it has too many digits for that.
+    /// A parameter next to a decimal literal. It becomes a decimal too, or a DOUBLE if it has too many digits.
     NumberParameter(usize),
     Column(usize),
     Excluded(usize),
@@ -328,7 +332,7 @@ pub(crate) enum Node {
         target: DataType,
         on_failure: OnFailure,
     },
-    /// A time plus an interval.
+    /// A date or timestamp plus an interval.
     Shift {
         input: Box<Typed>,
         by: interval::Interval,
@@ -376,7 +380,7 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    /// Position of a parameter that has this text and that the node can return unchanged.
+    /// Finds a parameter whose value is the string `text` and that this node can return unchanged.
     fn parameter_with(&self, text: &str, context: &EvalContext<'_>) -> Option<usize> {
         let search = |result: &Typed| result.node.parameter_with(text, context);
         match self {
@@ -397,7 +401,7 @@ impl Node {
     }
 }
 
-/// What a cast does with a value that has no meaning in its type.
+/// The behaviour of a cast when a value cannot be converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnFailure {
     /// CAST.
@@ -406,7 +410,7 @@ pub(crate) enum OnFailure {
     Null,
 }
 
-/// An operator of numbers.
+/// An arithmetic operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Arithmetic {
     Add,
@@ -416,6 +420,7 @@ pub enum Arithmetic {
     Remainder,
 }
 
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     Equal,
@@ -426,7 +431,7 @@ pub(crate) enum Comparison {
     GreaterOrEqual,
 }
 
-/// Whether LIKE tells capital letters from small ones.
+/// The case sensitivity of a pattern match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Letters {
     Exact,

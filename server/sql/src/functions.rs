@@ -1,4 +1,4 @@
-//! The scalar functions that need no planner.
+//! The scalar functions that are evaluated without the planner.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -15,6 +15,7 @@ use crate::expr::{RowValues, Ty, Typed};
 use crate::json::{JsonKey, json_text, json_value};
 use crate::vector::VectorMetric;
 
+/// A built-in scalar function, or an operator that is evaluated like one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Function {
     Now,
@@ -32,15 +33,15 @@ pub(crate) enum Function {
     NullIf,
     Greatest,
     Least,
-    /// `->`, which has no name.
+    /// The `->` operator.
     JsonGet,
-    /// `->>`.
+    /// The `->>` operator.
     JsonGetText,
-    /// Takes two EMBEDDINGs of the same length.
+    /// The distance between two EMBEDDINGs of the same dimension.
     Distance(VectorMetric),
 }
 
-/// Name (lower case) and arguments of a call without OVER, FILTER, DISTINCT or named arguments.
+/// Returns the lower-case name and the arguments of a call that has no OVER, FILTER, DISTINCT or named arguments.
 pub(crate) fn simple_call(function: &ast::Function) -> Option<(String, Vec<&ast::Expr>)> {
     let ast::Function {
         name,
@@ -120,12 +121,12 @@ impl Function {
         }
     }
 
-    /// Another value for each call.
+    /// Returns whether the function returns a new value on each call.
     pub(crate) const fn is_volatile(self) -> bool {
         matches!(self, Self::SnowflakeId | Self::UuidV7 | Self::Ulid)
     }
 
-    /// For functions that give back one of their arguments: the type to which all are brought.
+    /// Returns the rule that finds the arguments' common type, if the function returns one of its arguments.
     pub(crate) fn common_type(self) -> Option<fn(DataType, DataType) -> Option<DataType>> {
         match self {
             Self::Coalesce => Some(coalesce_type),
@@ -134,7 +135,8 @@ impl Function {
         }
     }
 
-    /// For the other functions; `None` if the planner must see to the types.
+    /// Returns the result type of a function that has no [`common_type`](Self::common_type), or `None` if these
+    /// argument types need the planner.
     pub(crate) fn result_type(self, arguments: &[Ty]) -> Option<Ty> {
         let all = |accepts: fn(DataType) -> bool| {
             arguments.iter().all(|ty| ty.known().is_none_or(accepts))
@@ -149,7 +151,7 @@ impl Function {
             Self::CurrentUser | Self::Ulid => known(DataType::Text),
             Self::Lower | Self::Upper if all(is_text) => known(DataType::Text),
             Self::Length if all(is_text) => known(DataType::Int),
-            // ABS(NULL) is a DOUBLE to DataFusion.
+            // DataFusion types ABS(NULL) as DOUBLE.
             Self::Abs if all(is_numeric) => arguments.first().copied().filter(|ty| *ty != Ty::Null),
             Self::Concat if all(has_plain_text_form) => known(DataType::Text),
             Self::Distance(_) => known(DataType::Double),
@@ -217,7 +219,8 @@ pub(crate) fn date_of(now: Timestamp) -> Result<Value, Error> {
         })
 }
 
-/// Capitals letter by letter, as in PostgreSQL: `ß`, whose capital is two letters, stays.
+/// Converts to upper case character by character, as PostgreSQL does. `ß` is unchanged, because its upper-case form is
+/// two letters.
 #[must_use]
 pub fn upper(text: &str) -> String {
     if text.is_ascii() {
@@ -237,13 +240,14 @@ const fn has_plain_text_form(data_type: DataType) -> bool {
     is_text(data_type) || is_integer(data_type) || matches!(data_type, DataType::Boolean)
 }
 
-/// Whether the first is JSON, and the second a name or a place in it.
+/// Returns whether the arguments are a JSON document and an object key or array index.
 fn looks_into_json(arguments: &[Ty]) -> bool {
     let is_key = |data_type| data_type == DataType::Text || is_integer(data_type);
     matches!(arguments, [Ty::Known(DataType::Json), key] if key.known().is_none_or(is_key))
 }
 
-/// Text with other types is left to the planner, whose rules for COALESCE are its own.
+/// Returns the common type for COALESCE. Mixing text with other types is left to the planner, which has special rules
+/// for it.
 fn coalesce_type(left: DataType, right: DataType) -> Option<DataType> {
     match (left, right) {
         (DataType::Embedding(_), _) | (_, DataType::Embedding(_)) => None,
@@ -267,7 +271,7 @@ fn map_text(value: Cow<'_, Value>, map: impl FnOnce(&str) -> Value) -> Result<Va
     Ok(text_of(value)?.map_or(Value::Null, |text| map(&text)))
 }
 
-/// What `give` makes of the value inside of the first argument that the second names.
+/// Evaluates `document -> key` and converts the JSON that it finds with `convert`.
 fn json_get(
     arguments: &[Typed],
     rows: &RowValues<'_>,
@@ -284,7 +288,7 @@ fn json_get(
         Value::SmallInt(place) => JsonKey::Place((*place).into()),
         Value::Int(place) => JsonKey::Place((*place).into()),
         Value::BigInt(place) => JsonKey::Place(*place),
-        other => return Err(wrong_type("a name or a whole number", other)),
+        other => return Err(wrong_type("a key or an integer", other)),
     };
     let Some(document) = text_of(document.eval(rows, context)?)? else {
         return Ok(Value::Null);
@@ -311,7 +315,7 @@ fn distance(
         .map_or(Value::Null, Value::Double))
 }
 
-/// NULL counts as empty.
+/// Evaluates CONCAT, which skips NULL arguments.
 fn concat(arguments: &[Typed], rows: &RowValues<'_>, context: Context<'_>) -> Result<Value, Error> {
     let mut joined = String::new();
     for argument in arguments {
@@ -354,7 +358,7 @@ fn null_if<'a>(
     })
 }
 
-/// GREATEST and LEAST pass over NULL; of equal values the first stays.
+/// Evaluates GREATEST or LEAST. NULLs are skipped, and the first of equal values wins.
 fn choose<'a>(
     arguments: &'a [Typed],
     wanted: Ordering,

@@ -1,4 +1,4 @@
-//! CREATE INDEX, DROP INDEX and SHOW INDEXES.
+//! Parses CREATE INDEX, DROP INDEX and SHOW INDEXES.
 
 use sqlparser::tokenizer::Token;
 
@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::Input;
 
+/// A statement that manages indexes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum IndexStatement {
     Create(CreateIndex),
@@ -20,7 +21,7 @@ pub enum IndexStatement {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct CreateIndex {
-    /// `None` leaves the name to the server.
+    /// The index name. The server generates one if it is `None`.
     pub name: Option<String>,
     pub if_exists: IfExists,
     pub is_unique: bool,
@@ -28,13 +29,16 @@ pub struct CreateIndex {
     pub columns: Vec<IndexedName>,
 }
 
+/// A column of an index, with its sort direction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IndexedName {
     pub name: String,
     pub is_descending: bool,
 }
 
-/// `None`, and nothing is read, if the statement is of another kind. CONCURRENTLY says what holds without it too.
+/// Parses an index statement. Returns `None` for any other statement, without consuming a token.
+///
+/// CONCURRENTLY is accepted and ignored, because indexes are always built concurrently.
 pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<IndexStatement>, Error> {
     Ok(Some(
         if input.is("CREATE INDEX") || input.is("CREATE UNIQUE") {
@@ -66,15 +70,15 @@ fn create(input: &mut Input<'_>) -> Result<CreateIndex, Error> {
         .transpose()?;
     if *input.token() == Token::Period {
         return Err(Error::Invalid {
-            message: "an index lies in the namespace of its table".to_owned(),
-            hint: Some("write CREATE INDEX name ON namespace.table (column)"),
+            message: "an index name cannot have a namespace: the index is created in its table's namespace".to_owned(),
+            hint: Some("use CREATE INDEX name ON namespace.table (column)"),
         });
     }
     input.expect("ON")?;
     let table = input.table("the name of a table")?;
     input.eat("USING BTREE");
     if input.is("USING") {
-        return Err(Error::unsupported("an index of another kind than BTREE"));
+        return Err(Error::unsupported("an index method other than BTREE"));
     }
     input.expect_token(&Token::LParen)?;
     let columns = input.comma_separated(column)?;
@@ -101,8 +105,8 @@ fn create(input: &mut Input<'_>) -> Result<CreateIndex, Error> {
 fn column(input: &mut Input<'_>) -> Result<IndexedName, Error> {
     if (0..2).any(|n| input.parser.peek_nth_token_ref(n).token == Token::LParen) {
         return Err(Error::UnsupportedClause {
-            clause: "an index of an expression".to_owned(),
-            hint: Some("keep its value in a column, and index that"),
+            clause: "an expression index".to_owned(),
+            hint: Some("store the value in a column and index that column"),
         });
     }
     let name = input.name("the name of a column")?;

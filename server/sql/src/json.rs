@@ -1,7 +1,7 @@
-//! Values inside of JSON: `meta -> 'tags' ->> 0`, and `||` between two documents.
+//! The JSON operators `->`, `->>` and `||`.
 //!
-//! As in PostgreSQL, `->` gives JSON and `->>` gives text. Values are cut out of the text as they are written, so that
-//! numbers keep their digits.
+//! As in PostgreSQL, `->` returns JSON and `->>` returns text. Results are slices of the original document, so numbers
+//! keep their exact digits.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,16 +16,16 @@ use crate::error::Error;
 use crate::eval::TEXT_BYTES_MAX;
 use crate::eval::cast::invalid;
 
-/// What `->` looks for.
+/// The right operand of `->` or `->>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonKey<'a> {
-    /// The member of an object.
+    /// An object key.
     Name(&'a str),
-    /// The item of an array, from 0, or from the end if it is negative.
+    /// A 0-based array index. A negative index counts from the end.
     Place(i64),
 }
 
-/// The JSON at `key` of a document, if it is there. Fails if the document is no JSON.
+/// Returns the JSON at `key` in `document`, if it exists. Fails if the document is not valid JSON.
 pub fn json_value<'a>(document: &'a str, key: JsonKey<'_>) -> Result<Option<&'a str>, Error> {
     let found = match (key, document.trim_start().as_bytes().first()) {
         (JsonKey::Name(name), Some(b'{')) => member(document, name),
@@ -36,7 +36,8 @@ pub fn json_value<'a>(document: &'a str, key: JsonKey<'_>) -> Result<Option<&'a 
     Ok(found.map(RawValue::get))
 }
 
-/// JSON as text: that of a string without its quotes, and nothing for `null`. Fails if the string is no text.
+/// Converts JSON to text for `->>`: a string is unquoted and `null` becomes `None`. Fails if a string is not valid
+/// Unicode.
 pub fn json_text(json: &str) -> Result<Option<Cow<'_, str>>, Error> {
     if json == "null" {
         return Ok(None);
@@ -48,14 +49,14 @@ pub fn json_text(json: &str) -> Result<Option<Cow<'_, str>>, Error> {
     Ok(Some(Cow::Owned(text)))
 }
 
-/// Whether `text` is a JSON object or array.
+/// Returns whether `text` is a JSON object or array.
 #[must_use]
 pub fn is_json_container(text: &str) -> bool {
     text.trim_start().starts_with(['{', '[']) && check_json(text).is_ok()
 }
 
-/// PostgreSQL's `jsonb || jsonb`. Two objects are merged, and the right one takes precedence. Anything else is concatenated as
-/// arrays, where a value that is not an array counts as an array of one element.
+/// Implements PostgreSQL's `jsonb || jsonb`. Two objects are merged, and the right one takes precedence. Other values
+/// are concatenated as arrays, with a non-array treated as an array of one element.
 pub fn json_concat(left: &str, right: &str) -> Result<String, Error> {
     if left.len() + right.len() > TEXT_BYTES_MAX {
         return Err(Error::TextBytes {
@@ -86,7 +87,7 @@ fn parse<'a, T: serde::Deserialize<'a>>(document: &'a str) -> Result<T, Error> {
     serde_json::from_str(document).map_err(|_| invalid(document, DataType::Json))
 }
 
-/// Of several members with one name the last counts.
+/// Looks up a key in an object. If the key is duplicated, the last one wins.
 fn member<'a>(object: &'a str, name: &str) -> serde_json::Result<Option<&'a RawValue>> {
     struct Members<'n>(&'n str);
     impl<'de> Visitor<'de> for Members<'_> {
@@ -111,7 +112,7 @@ fn member<'a>(object: &'a str, name: &str) -> serde_json::Result<Option<&'a RawV
     serde_json::Deserializer::from_str(object).deserialize_map(Members(name))
 }
 
-/// Compares a name without a copy of it.
+/// A serde visitor that compares an object key without copying it.
 struct IsName<'n>(&'n str);
 
 impl<'de> DeserializeSeed<'de> for IsName<'_> {

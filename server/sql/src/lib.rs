@@ -1,7 +1,7 @@
-//! SQL text to typed statements, and expressions to values.
+//! Parses SQL into typed statements, and evaluates simple expressions and queries without a planner.
 //!
-//! Parsing is sqlparser's with the dialect of this crate; what sqlparser does not know is read from its tokens. Nothing
-//! here touches storage, and randomness and time come in through arguments.
+//! Parsing uses sqlparser with this crate's dialect. Statements that sqlparser does not know are parsed by hand from
+//! its tokens. The crate never accesses storage, and receives the current time and all randomness as arguments.
 
 mod admin;
 pub mod api_key;

@@ -1,4 +1,4 @@
-//! How many rows `LIMIT` names, where no planner is needed to tell.
+//! Reads LIMIT and OFFSET values that need no planner: an integer literal or a parameter.
 
 use serde_json::Value as Json;
 use sqlparser::ast::{self, LimitClause};
@@ -6,16 +6,16 @@ use sqlparser::ast::{self, LimitClause};
 use crate::error::Error;
 use crate::expr::literal;
 
-/// How many rows.
+/// The row count of a LIMIT or OFFSET clause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     Rows(u64),
-    /// Position of the parameter, from 0.
+    /// A 0-based parameter index.
     Parameter(usize),
 }
 
 impl Limit {
-    /// What stands in a clause that has nothing but `LIMIT` with a number or a parameter; `None` for any other.
+    /// Returns the limit of a clause that consists only of `LIMIT` and an integer or parameter.
     #[must_use]
     pub fn of(clause: &LimitClause) -> Option<Self> {
         let LimitClause::LimitOffset {
@@ -32,7 +32,7 @@ impl Limit {
         Self::read(limit).ok()?
     }
 
-    /// `None` if it is neither a whole number nor a parameter.
+    /// Reads an integer literal or a parameter. Returns `None` for any other expression.
     pub(crate) fn read(limit: &ast::Expr) -> Result<Option<Self>, Error> {
         let ast::Expr::Value(limit) = limit else {
             return Ok(None);
@@ -44,7 +44,7 @@ impl Limit {
         })
     }
 
-    /// How many rows are wanted; `None` if the parameter is no such number.
+    /// Returns the row count, or `None` if the parameter is not a non-negative integer.
     #[must_use]
     pub fn rows(self, params: &[Json]) -> Option<u64> {
         match self {

@@ -1,4 +1,4 @@
-//! `WITH (name = value, …)` of tables and OPTIONS of subscriptions.
+//! Parses option lists: `WITH (name = value, …)` for tables and topic sources, and `OPTIONS (…)` for subscriptions.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -14,11 +14,11 @@ use crate::error::Error;
 use crate::statement::NewOptions;
 use crate::token_reader::Input;
 
-/// The longest life of a stream row and the longest memory of deletes: ten years.
+/// The maximum TTL of a stream row and the maximum retention period: ten years.
 pub(crate) const HOURS_MAX: u32 = 10 * 366 * 24;
 const SECONDS_MAX: u32 = HOURS_MAX * 3_600;
 
-/// After WITH. The kind stands here as TYPE.
+/// Parses the options after WITH in CREATE TABLE. Also returns the table type, if TYPE is among them.
 pub(crate) fn create_options(
     input: &mut Input<'_>,
 ) -> Result<(Option<TableKind>, NewOptions), Error> {
@@ -47,7 +47,7 @@ pub(crate) fn create_options(
     Ok((kind, options))
 }
 
-/// After SET TBLPROPERTIES: what can be changed later.
+/// Parses the options after SET TBLPROPERTIES, which are those that can change after creation.
 pub(crate) fn table_properties(input: &mut Input<'_>) -> Result<NewOptions, Error> {
     let mut options = NewOptions::default();
     each(
@@ -58,12 +58,12 @@ pub(crate) fn table_properties(input: &mut Input<'_>) -> Result<NewOptions, Erro
     Ok(options)
 }
 
-/// After SET ACCESS LEVEL.
+/// Parses the value after SET ACCESS LEVEL.
 pub(crate) fn access_level(input: &mut Input<'_>) -> Result<AccessLevel, Error> {
     Value::read(input)?.parsed("ACCESS LEVEL")
 }
 
-/// After OPTIONS of SUBSCRIBE TO.
+/// Parses the options after OPTIONS in SUBSCRIBE TO.
 pub(crate) fn subscribe_options(input: &mut Input<'_>) -> Result<SubscribeOptions, Error> {
     let mut options = SubscribeOptions::default();
     each(
@@ -82,7 +82,7 @@ pub(crate) fn subscribe_options(input: &mut Input<'_>) -> Result<SubscribeOption
     Ok(options)
 }
 
-/// After WITH of ADD SOURCE.
+/// Parses the options after WITH in ADD SOURCE.
 pub(crate) fn source_payload(input: &mut Input<'_>) -> Result<Payload, Error> {
     let mut payload = Payload::default();
     each(
@@ -103,7 +103,7 @@ pub(crate) fn source_payload(input: &mut Input<'_>) -> Result<Payload, Error> {
     Ok(payload)
 }
 
-/// False if the option is none of those that can be changed.
+/// Sets an option that can change after creation. Returns false if `name` is not such an option.
 fn set_property(options: &mut NewOptions, name: &str, value: &Value) -> Result<bool, Error> {
     match name {
         "ACCESS_LEVEL" => options.access_level = Some(value.parsed(name)?),
@@ -115,7 +115,7 @@ fn set_property(options: &mut NewOptions, name: &str, value: &Value) -> Result<b
     Ok(true)
 }
 
-/// Reads `(name = value, …)`, each name once. `set` says whether it knows the name.
+/// Parses `(name = value, …)` and rejects duplicate names. `set` returns false for an unknown name.
 fn each(
     input: &mut Input<'_>,
     mut set: impl FnMut(&str, &Value) -> Result<bool, Error>,
@@ -134,13 +134,16 @@ fn each(
             return Err(Error::UnknownOption { option: name, of });
         }
         if !seen.insert(name.clone()) {
-            return Err(Error::invalid(format!("option {name} is written twice")));
+            return Err(Error::invalid(format!(
+                "option {name} is specified more than once"
+            )));
         }
         Ok(())
     })?;
     input.expect_token(&Token::RParen)
 }
 
+/// The unparsed value of an option.
 enum Value {
     Text(String),
     /// An unquoted word.
@@ -213,7 +216,7 @@ fn wrong(option: &str, reason: impl Into<String>) -> Error {
     }
 }
 
-/// Names the new form of what earlier versions wrote after the columns.
+/// Rejects the clauses that earlier versions accepted after the column list, with a hint that names the replacement.
 pub(crate) fn refuse_old_suffix(input: &Input<'_>) -> Result<(), Error> {
     let Some(word) = input.word(0) else {
         return Ok(());
@@ -221,42 +224,42 @@ pub(crate) fn refuse_old_suffix(input: &Input<'_>) -> Result<(), Error> {
     let (what, hint) = match word.as_str() {
         "FLUSH" => (
             "FLUSH after CREATE TABLE",
-            "write WITH (FLUSH_POLICY='rows:N'), 'interval:SECONDS' or 'rows:N,interval:SECONDS'",
+            "use WITH (FLUSH_POLICY='rows:N'), 'interval:SECONDS' or 'rows:N,interval:SECONDS'",
         ),
         "FLUSH_POLICY" => (
             "FLUSH_POLICY outside of WITH",
-            "write WITH (FLUSH_POLICY='rows:N')",
+            "use WITH (FLUSH_POLICY='rows:N')",
         ),
         "STORAGE" | "STORAGE_ID" => (
             "STORAGE after CREATE TABLE",
-            "write WITH (STORAGE_ID='local')",
+            "use WITH (STORAGE_ID='local')",
         ),
         "TABLE_TYPE" | "TYPE" => (
             "TABLE_TYPE after CREATE TABLE",
-            "write WITH (TYPE='USER'), 'SHARED' or 'STREAM'",
+            "use WITH (TYPE='USER'), 'SHARED' or 'STREAM'",
         ),
         "TTL" | "TTL_SECONDS" | "RETENTION" => {
-            ("TTL after CREATE TABLE", "write WITH (TTL_SECONDS=n)")
+            ("TTL after CREATE TABLE", "use WITH (TTL_SECONDS=n)")
         }
         "BUFFER_SIZE" => (
             "BUFFER_SIZE",
-            "leave it out: a stream keeps all rows until TTL_SECONDS is over",
+            "remove it: a STREAM table keeps every row until its TTL_SECONDS expire",
         ),
         "DELETED_RETENTION" | "DELETED_RETENTION_HOURS" => (
             "DELETED_RETENTION after CREATE TABLE",
-            "write WITH (DELETED_RETENTION_HOURS=n)",
+            "use WITH (DELETED_RETENTION_HOURS=n)",
         ),
         "ACCESS" | "ACCESS_LEVEL" => (
             "ACCESS_LEVEL after CREATE TABLE",
-            "write WITH (ACCESS_LEVEL='PUBLIC')",
+            "use WITH (ACCESS_LEVEL='PUBLIC')",
         ),
         "USE_USER_STORAGE" => (
             "USE_USER_STORAGE after CREATE TABLE",
-            "write WITH (USE_USER_STORAGE=true)",
+            "use WITH (USE_USER_STORAGE=true)",
         ),
         "OWNER_ID" | "OWNER" => (
             "OWNER_ID after CREATE TABLE",
-            "leave it out: each user has own rows in every USER table",
+            "remove it: a USER table is automatically scoped to each user",
         ),
         _ => return Ok(()),
     };

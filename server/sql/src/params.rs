@@ -1,4 +1,4 @@
-//! Parameters: JSON values in the place of `$1`, `$2`, …
+//! Converts the JSON parameters of a request (`$1`, `$2`, …) to values.
 
 use std::ops::ControlFlow;
 
@@ -17,15 +17,15 @@ use crate::expr::types::{is_integer, is_numeric};
 
 mod time_units;
 
-/// A parameter that is the whole value of a column: any form that a cell of its type has on the wire, and ISO 8601
-/// text for times.
+/// Converts a parameter that is assigned directly to `column`. Accepts every wire format of the column's type, and ISO
+/// 8601 strings for dates and times.
 pub fn bind_param(json: &Json, column: &ColumnDef) -> Result<Value, Error> {
     read_cell(json, column.data_type)
         .and_then(|value| check_length(value, column))
         .map_err(|error| in_column(error, column))
 }
 
-/// A parameter inside an expression: a literal of the type that JSON gives it. Arrays and objects are JSON.
+/// Converts a parameter by its JSON type, as if it were a literal. Arrays and objects become JSON values.
 pub fn untyped_param(json: &Json) -> Result<Value, Error> {
     Ok(match json {
         Json::Null => Value::Null,
@@ -48,7 +48,7 @@ pub fn untyped_param(json: &Json) -> Result<Value, Error> {
     })
 }
 
-/// The highest `$n` in a statement or expression; 0 if there is none.
+/// Returns the highest `$n` in a statement or expression, or 0 if there is none.
 pub fn highest_parameter(tree: &impl Visit) -> usize {
     let mut highest = 0;
     let _ = ast::visit_expressions(tree, |expr| {
@@ -65,7 +65,7 @@ pub fn highest_parameter(tree: &impl Visit) -> usize {
     highest
 }
 
-/// [`bind_param`] by position, from 0.
+/// Like [`bind_param`], for the parameter at the 0-based `index`.
 pub(crate) fn bind_indexed(
     context: &EvalContext<'_>,
     index: usize,
@@ -80,7 +80,7 @@ pub(crate) fn bind_indexed(
     })
 }
 
-/// [`read`], but no DECIMAL for a number that was written with digits which are lost.
+/// Like [`read`], but rejects a DECIMAL parameter that lost digits when the request was parsed.
 pub(crate) fn read_given(
     context: &EvalContext<'_>,
     index: usize,
@@ -92,7 +92,7 @@ pub(crate) fn read_given(
     read(context.params, index, data_type)
 }
 
-/// A parameter inside an expression, by position, from 0.
+/// Converts the parameter at the 0-based `index` for use in an expression. `data_type` is the other operand's type.
 pub(crate) fn read(
     params: &[Json],
     index: usize,
@@ -108,17 +108,17 @@ pub(crate) fn read(
     .map_err(|error| in_parameter(error, index))
 }
 
-/// A parameter beside a literal with a point, by position, from 0.
+/// Converts the parameter at the 0-based `index` for use next to a decimal literal.
 pub(crate) fn read_number(params: &[Json], index: usize) -> Result<Value, Error> {
     number_param(at(params, index)?).map_err(|error| in_parameter(error, index))
 }
 
-/// [`decimal_param`], but a number with more digits than are certain stays a DOUBLE.
+/// Like [`decimal_param`], but a number with more digits than a DOUBLE preserves stays a DOUBLE.
 pub fn number_param(json: &Json) -> Result<Value, Error> {
     decimal_param(json).or_else(|_| untyped_param(json))
 }
 
-/// Refuses a parameter that is cast to a time, but seems to count in another unit.
+/// Rejects a numeric parameter that is cast to a date or time but appears to be in the wrong unit.
 pub(crate) fn check_unit(params: &[Json], index: usize, target: DataType) -> Result<(), Error> {
     time_units::check(at(params, index)?, target).map_err(|error| in_parameter(error, index))
 }
@@ -130,7 +130,7 @@ fn in_parameter(error: Error, index: usize) -> Error {
     }
 }
 
-/// A parameter beside a decimal: the number as it is written, of any scale, in either form that a cell has.
+/// Converts a parameter that is combined with a decimal. A JSON number or string keeps its exact digits and scale.
 pub fn decimal_param(json: &Json) -> Result<Value, Error> {
     let decimal = match json {
         Json::Number(number) => match number.as_f64().filter(|_| number.is_f64()) {
@@ -150,8 +150,8 @@ pub fn decimal_param(json: &Json) -> Result<Value, Error> {
     )
 }
 
-/// A parameter beside a number: text is the form that BIGINT has in JSON, and a FLOAT takes the nearest one, since 0.1
-/// is what its cell shows.
+/// Converts a parameter that is combined with a number. A string is parsed, because that is the wire format of BIGINT.
+/// Next to a FLOAT, a number is rounded to FLOAT, so that 0.1 equals a value that is returned as 0.1.
 fn beside_number(json: &Json, number: DataType) -> Result<Value, Error> {
     let data_type = if is_integer(number) {
         DataType::BigInt
@@ -209,8 +209,8 @@ fn read_cell(json: &Json, data_type: DataType) -> Result<Value, Error> {
         })
 }
 
-/// Whether an integer is what a DOUBLE holds. JavaScript writes zeros where it does not know more digits: 2^60 is
-/// 1152921504606847000.
+/// Returns whether an integer denotes a DOUBLE, either exactly or as JavaScript prints it. JavaScript pads with zeros
+/// beyond the significant digits: it prints 2^60 as 1152921504606847000.
 fn is_double(integer: &Number) -> bool {
     const EXACT_MAX: u64 = 1 << 53;
     if integer

@@ -1,4 +1,4 @@
-//! From the first words of a statement to the code that reads the rest.
+//! The parser's entry points. Splits a request into statements and dispatches each one on its leading keywords.
 
 use std::ops::{ControlFlow, Range};
 
@@ -17,29 +17,32 @@ use crate::token_reader::Input;
 use crate::tokenize::Tokens;
 use crate::{admin, ddl, dml, subscribe};
 
-/// Statements in one request.
+/// The maximum number of statements in one request.
 pub const STATEMENTS_MAX: usize = 1_000;
 
-/// Bytes of one statement outside strings, quoted names and comments. A token occupies about a hundred bytes while it
-/// is parsed, so this bounds the memory; long texts in strings are bounded by the size of the request only.
+/// The maximum size of a statement, excluding strings, quoted names and comments.
+///
+/// A token takes about a hundred bytes during parsing, so this limit bounds memory use. Long strings are limited only
+/// by the request size.
 pub const CODE_BYTES_MAX: usize = 1 << 20;
 
-/// A statement of a request.
+/// A parsed statement of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parsed {
     pub statement: Statement,
-    /// Where it stands in the text of the request, in bytes.
+    /// The statement's byte range in the request's SQL text.
     pub range: Range<usize>,
-    /// Highest `$n` in it; 0 without parameters.
+    /// The highest `$n` in the statement, or 0 if it has no parameters.
     pub parameters: usize,
 }
 
-/// Reads every statement of a request, or none of them.
+/// Parses all statements of a request. Fails if any of them is invalid.
 pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
     parse_with(text, &[])
 }
 
-/// The same. Statements about accounts, saved queries and messages have no expressions, and take their parameters here: they must not be kept.
+/// Like [`parse`], but substitutes `params` into statements about users, API keys, saved queries and topic messages,
+/// which have no expressions. Those statements must not be cached.
 pub fn parse_with(text: &str, params: &[Json]) -> Result<Vec<Parsed>, Error> {
     let pieces: Vec<_> = split(text).take(STATEMENTS_MAX + 1).collect();
     if pieces.is_empty() {
@@ -91,7 +94,7 @@ fn in_batch(error: Error, index: usize, statements: usize) -> Error {
     }
 }
 
-/// Positions count from the beginning of the request.
+/// Makes the position of a syntax error relative to the start of the request instead of the statement.
 pub(crate) fn moved(error: Error, (start_line, start_column): (u64, u64)) -> Error {
     match error {
         Error::Syntax {
@@ -125,7 +128,7 @@ fn parse_piece(text: &str, params: &[Json]) -> Result<(Statement, usize), Error>
     Ok((statement, tokens.parameters))
 }
 
-/// `… AS USER 'u'` at the end of a statement, as earlier versions wrote it: nothing else has these three tokens.
+/// Rejects the obsolete suffix `AS USER 'name'`. These three tokens are valid only after EXECUTE.
 pub(crate) fn refuse_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let is = |token: &TokenWithSpan, keyword: Keyword| matches!(&token.token, Token::Word(word) if word.keyword == keyword);
     let found = tokens.windows(4).any(|window| {
@@ -140,13 +143,13 @@ pub(crate) fn refuse_inline_user(tokens: &[TokenWithSpan]) -> Result<(), Error> 
     if found {
         return Err(Error::Replaced {
             what: "AS USER after a statement",
-            hint: "write EXECUTE AS USER 'name' ( statement )",
+            hint: "use EXECUTE AS USER 'name' ( statement )",
         });
     }
     Ok(())
 }
 
-/// Reads an expression, such as a stored default.
+/// Parses an expression, such as a stored default.
 pub fn parse_expr(text: &str) -> Result<Expr, Error> {
     let dialect = KalamDialect::default();
     let mut input = Input::new(&dialect, Tokens::read(&dialect, text)?.list);
@@ -156,7 +159,7 @@ pub fn parse_expr(text: &str) -> Result<Expr, Error> {
     Ok(expr)
 }
 
-/// Reads a query, such as a stored view.
+/// Parses a query, such as a stored view.
 pub fn parse_query(text: &str) -> Result<Box<Query>, Error> {
     let dialect = KalamDialect::default();
     let mut input = Input::new(&dialect, Tokens::read(&dialect, text)?.list);
@@ -165,7 +168,7 @@ pub fn parse_query(text: &str) -> Result<Box<Query>, Error> {
     Ok(query)
 }
 
-/// Text that [`parse_expr`] reads as the same expression.
+/// Formats an expression as text that [`parse_expr`] parses back to the same expression.
 #[must_use]
 pub fn canonical(expr: &Expr) -> String {
     let mut expr = expr.clone();
@@ -173,7 +176,7 @@ pub fn canonical(expr: &Expr) -> String {
     expr.to_string()
 }
 
-/// Text that [`parse_query`] reads as the same query.
+/// Formats a query as text that [`parse_query`] parses back to the same query.
 #[must_use]
 pub fn canonical_query(query: &Query) -> String {
     let mut query = query.clone();
@@ -181,24 +184,24 @@ pub fn canonical_query(query: &Query) -> String {
     query.to_string()
 }
 
-/// Checks that an expression can be stored as text. Writing out adds parentheses, and so may exceed the nesting.
+/// Checks that an expression can be stored as text. Formatting adds parentheses, which may exceed the nesting limit.
 pub(crate) fn check_rereadable(expr: &Expr) -> Result<(), Error> {
     parse_expr(&canonical(expr)).map(|_| ())
 }
 
-/// [`check_rereadable`] for a query.
+/// Like [`check_round_trip`], for a query.
 pub(crate) fn check_query_rereadable(query: &Query) -> Result<(), Error> {
     parse_query(&canonical_query(query)).map(|_| ())
 }
 
-/// Mends what sqlparser would write so that it reads differently.
+/// A visitor that rewrites the nodes that sqlparser would print as text with a different meaning.
 struct Rereadable;
 
 impl VisitorMut for Rereadable {
     type Break = std::convert::Infallible;
 
-    /// `''` and `\'` inside a string are written as they are, because sqlparser does not know whether they are escaped
-    /// already. As `E'…'` everything is escaped.
+    /// sqlparser prints `''` and `\'` in a string unchanged, because it assumes that they are already escaped. In an
+    /// `E'…'` string it escapes everything.
     fn pre_visit_value(&mut self, value: &mut ast::ValueWithSpan) -> ControlFlow<Self::Break> {
         if let Value::SingleQuotedString(text) = &mut value.value
             && (text.contains("''") || text.contains("\\'"))
@@ -208,7 +211,7 @@ impl VisitorMut for Rereadable {
         ControlFlow::Continue(())
     }
 
-    /// Two minus signs in a row would begin a comment.
+    /// Parenthesizes nested signs, because `--` would start a comment.
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
         if let Expr::UnaryOp { op, expr: inner } = expr
             && *op != UnaryOperator::Not
@@ -286,14 +289,14 @@ fn statement(input: &mut Input<'_>) -> Result<Statement, Error> {
         "EXECUTE" if input.eat("EXECUTE AS") => execute_as(input),
         "REPLACE" => Err(Error::UnsupportedClause {
             clause: "REPLACE".to_owned(),
-            hint: Some("write INSERT … ON CONFLICT (key) DO UPDATE SET …"),
+            hint: Some("use INSERT … ON CONFLICT (key) DO UPDATE SET …"),
         }),
         foreign if admin::FOREIGN.contains(&foreign) => Err(Error::unsupported(foreign)),
         _ => Err(input.expected("a statement")),
     }
 }
 
-/// Statements that the module of their subject recognises.
+/// Tries the modules that recognize their own statements.
 fn statement_by_subject(input: &mut Input<'_>) -> Result<Option<Statement>, Error> {
     Ok(if let Some(statement) = crate::storage::statement(input)? {
         Some(Statement::Storage(Box::new(statement)))
@@ -336,7 +339,7 @@ fn explain(input: &mut Input<'_>) -> Result<Statement, Error> {
     })
 }
 
-/// `TABLE`, with the kind that may stand before it.
+/// Parses `[USER | SHARED | STREAM] TABLE`. The inner option is the table type.
 fn table_kind(input: &mut Input<'_>) -> Option<Option<TableKind>> {
     let kinds = [
         ("TABLE", None),
@@ -397,7 +400,7 @@ fn drop(input: &mut Input<'_>) -> Result<Statement, Error> {
     }
 }
 
-/// Names what other databases create, alter and drop.
+/// Returns the error for an object type that KalamDB does not have, naming it if other databases do.
 fn unknown_object(input: &Input<'_>, verb: &str) -> Error {
     const KNOWN: [&str; 26] = [
         "AGGREGATE",
@@ -430,7 +433,7 @@ fn unknown_object(input: &Input<'_>, verb: &str) -> Error {
     match input.word(0) {
         Some(word) if word == "SCHEMA" || word == "DATABASE" => Error::UnsupportedClause {
             clause: format!("{verb} {word}"),
-            hint: Some("tables live in namespaces: CREATE NAMESPACE ns"),
+            hint: Some("tables are grouped in namespaces: use CREATE NAMESPACE ns"),
         },
         Some(word) if KNOWN.contains(&word.as_str()) => {
             Error::unsupported(format!("{verb} {}", object_type(input)))
@@ -439,7 +442,7 @@ fn unknown_object(input: &Input<'_>, verb: &str) -> Error {
     }
 }
 
-/// The next words up to the first that is not a modifier, such as `OR REPLACE FUNCTION`.
+/// Returns the next words up to and including the first non-modifier, such as `OR REPLACE FUNCTION`.
 fn object_type(input: &Input<'_>) -> String {
     const MODIFIERS: [&str; 9] = [
         "EXTERNAL",
@@ -486,12 +489,12 @@ fn transaction(input: &mut Input<'_>) -> Result<Statement, Error> {
     Ok(statement)
 }
 
-/// After EXECUTE AS.
+/// Parses the rest of `EXECUTE AS`.
 fn execute_as(input: &mut Input<'_>) -> Result<Statement, Error> {
     input.eat("USER");
     let user = input.user()?;
     input.expect_token(&Token::LParen)?;
-    // A form that is not built swallows what follows it, so it must not come here.
+    // Check for nesting before parsing, because an unimplemented inner statement consumes all remaining tokens.
     if input.is("EXECUTE AS") {
         return Err(Error::invalid(
             "EXECUTE AS USER cannot contain another EXECUTE AS USER",

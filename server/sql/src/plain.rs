@@ -1,11 +1,13 @@
-//! Queries that need no planner: the rows of one table, each perhaps joined with single rows of others by their primary keys,
-//! filtered, ordered and cut, or counted and summed.
+//! Plain queries: SELECT statements that are simple enough to run without the planner.
+//!
+//! A plain query reads one table, and may join each row to single rows of other tables by primary key. It then filters
+//! the rows, and either sorts and limits or aggregates them.
 //!
 //! ```text
-//! syntax tree ─> Shape ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
+//! AST ─> QueryShape ─ tables ─> PlainQuery ─ parameters, user, time ─> BoundQuery ─ rows ─> result
 //! ```
 //!
-//! Whatever is not understood completely, and whatever fails, is left to the planner: it words every error.
+//! A query that is not fully supported here, or that fails, falls back to the planner, which reports all errors.
 
 mod aggregate;
 mod bound_query;
@@ -25,24 +27,25 @@ use crate::expr::{Comparison, Node, Typed};
 use crate::limit_clause::Limit;
 use aggregate::Aggregate;
 
-/// Longer texts make no useful name for a column.
+/// The maximum length of an expression's text that is used as its column name.
 pub const NAME_CHARS_MAX: usize = 120;
 
-/// A query compiled for one version of its tables. It holds no user, time or parameter (I8).
+/// A plain query, compiled for one version of its tables. It contains no user, time or parameter value, so it can be
+/// cached (I8).
 ///
-/// Its rows have the columns of all tables side by side, then the values that are computed for ORDER BY.
+/// A working row consists of the columns of all tables, followed by the computed ORDER BY values.
 #[derive(Debug, Default)]
 pub struct PlainQuery {
     pub fields: Vec<Field>,
-    /// For each table the columns that are read, in rising order.
+    /// The columns to read from each table, in ascending order.
     pub columns: Vec<Arc<[usize]>>,
-    /// Parts of all expressions: what a row costs.
+    /// The total number of expression nodes, which estimates the cost per row.
     pub nodes: usize,
-    /// Columns of all tables.
+    /// The total number of columns in all tables.
     width: usize,
-    /// One for each field, or for each aggregate its argument.
+    /// The expression of each field. For an aggregate, this is its argument.
     outputs: Vec<Written>,
-    /// Empty, or one for each field.
+    /// The aggregate of each field, or empty if the query has no aggregates.
     aggregates: Vec<Aggregate>,
     joins: Vec<Join>,
     filter: Option<Written>,
@@ -52,27 +55,27 @@ pub struct PlainQuery {
     offset: Option<Limit>,
 }
 
-/// A compiled expression.
+/// A compiled expression with its AST.
 #[derive(Clone, Debug)]
 struct Written {
     root: Typed,
-    /// `None` for a column or a constant, which needs no settling.
+    /// The AST, for error messages during binding. `None` if the expression needs no binding, such as a column.
     ast: Option<Box<ast::Expr>>,
 }
 
-/// A table whose whole primary key the condition of its join names.
+/// A joined table, whose entire primary key is determined by the join condition.
 #[derive(Debug)]
 struct Join {
     kind: JoinKind,
     on: Written,
-    /// Where the columns of the table begin in the row.
+    /// The position of the table's first column in the working row.
     offset: usize,
-    /// Those of its key, with their types.
+    /// The index and type of each primary key column.
     key: Vec<(usize, DataType)>,
 }
 
 impl PlainQuery {
-    /// Whether each field is a column of a table as it is.
+    /// Returns whether every field is an unmodified table column.
     #[must_use]
     pub fn has_only_columns(&self) -> bool {
         self.aggregates.is_empty() && self.outputs.iter().all(|output| output.root.is_column())
@@ -80,7 +83,7 @@ impl PlainQuery {
 }
 
 impl Join {
-    /// What each column of the key equals by `on`, in terms of the tables before.
+    /// Returns the expression that `on` equates with each key column. They may refer only to preceding tables.
     fn key_values<'a>(&self, on: &'a Typed) -> Option<Vec<(&'a Typed, DataType)>> {
         self.key
             .iter()

@@ -1,4 +1,4 @@
-//! Filters that name rows by their primary key, so that no scan is needed.
+//! Recognizes filters that select rows by primary key, so that they run as point lookups instead of scans.
 
 use std::cmp::Ordering;
 
@@ -14,23 +14,25 @@ use crate::expr::operand_types::takes_cells;
 use crate::expr::{ColumnScope, EvalContext, Expr, RowValues, compile};
 use crate::params;
 
-/// Longer IN lists are scanned for.
+/// The longest IN list that is looked up by key. Longer lists cause a scan.
 const KEYS_MAX: usize = 1_000;
 
-/// `pk = constant [AND pk2 = constant …] [AND rest]` or `pk IN (constants) [AND rest]`.
+/// A filter of the form `pk = constant [AND pk2 = constant …] [AND rest]` or `pk IN (constants) [AND rest]`.
 #[derive(Clone, Debug)]
 pub struct PointFilter {
-    /// Each with one expression per key column, in key order.
+    /// The candidate keys, each with one expression per key column, in key order.
     candidates: Vec<Vec<Expr>>,
     key_types: Vec<DataType>,
-    /// What a row with such a key must fulfil besides.
+    /// The remaining conditions, which a row must also satisfy.
     pub rest: Vec<ast::Expr>,
 }
 
 impl PointFilter {
-    /// The keys that can match: values of the types of the key columns, in key order, rising and without repetition.
-    /// `None` if a constant has a type in which equality is not that of the key, such as a DOUBLE for a BIGINT key:
-    /// then the rows must be scanned for.
+    /// Evaluates the keys to look up, sorted and deduplicated. Each key has one value per key column, in that column's
+    /// type.
+    ///
+    /// Returns `None` if the filter needs a scan, because a constant is compared in a different type than the key, such
+    /// as a DOUBLE with a BIGINT key.
     pub fn keys(&self, context: &EvalContext<'_>) -> Result<Option<Vec<Vec<Value>>>, Error> {
         let mut keys = Vec::with_capacity(self.candidates.len());
         'candidates: for candidate in &self.candidates {
@@ -74,7 +76,7 @@ fn constant_value(
     }
 }
 
-/// The lookup that `filter` is, if it names its rows by their whole key.
+/// Converts `filter` to a point lookup, if it constrains the whole primary key.
 #[must_use]
 pub fn primary_key_lookup(
     filter: &ast::Expr,
@@ -125,7 +127,7 @@ pub fn primary_key_lookup(
     })
 }
 
-/// The operands of a chain of AND, in the order in which they are written.
+/// Returns the operands of an AND chain in source order.
 fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
     let mut pending = vec![filter];
     let mut found = Vec::new();
@@ -143,12 +145,13 @@ fn conjuncts(filter: &ast::Expr) -> Vec<&ast::Expr> {
     found
 }
 
+/// A condition on one key column.
 enum Condition {
     Equals(Expr),
     OneOf(Vec<Expr>),
 }
 
-/// The condition that `conjunct` puts on a part of the key.
+/// Returns the position of the key column that `conjunct` constrains, and the condition.
 fn key_condition(
     conjunct: &ast::Expr,
     column_part: &impl Fn(&ast::Expr) -> Option<usize>,
@@ -200,14 +203,15 @@ fn column_index(ast: &ast::Expr, table: &TableDef, alias: Option<&str>) -> Optio
         .flatten()
 }
 
+/// The result of converting a constant to the type of a key column.
 pub(crate) enum KeyPart {
     Equals(Value),
-    /// NULL, or beyond the type.
+    /// No key can match: the constant is NULL or out of range.
     Never,
     Unsure,
 }
 
-/// The one value of a key column that equals `constant`, as comparisons of these types go.
+/// Returns the single value of type `data_type` that equals `constant` under SQL's comparison rules.
 pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
     use DataType as D;
     let sure = |value: Option<Value>| value.map_or(KeyPart::Unsure, KeyPart::Equals);
@@ -222,7 +226,7 @@ pub(crate) fn equal_key(constant: Value, data_type: DataType) -> KeyPart {
         (D::SmallInt | D::Int | D::BigInt, constant) => {
             match integer(&constant).map(|number| integer_key(number, data_type)) {
                 Some(Some(key)) => KeyPart::Equals(key),
-                // Text is read as a value of the column, and beyond its type it is a mistake.
+                // A string is cast to the column's type, so a value out of range is an error instead of a mismatch.
                 Some(None) if !matches!(constant, Value::Text(_)) => KeyPart::Never,
                 _ => KeyPart::Unsure,
             }

@@ -1,4 +1,4 @@
-//! CREATE POLICY, DROP POLICY and SHOW POLICIES.
+//! Parses CREATE POLICY, DROP POLICY and SHOW POLICIES.
 
 mod condition;
 
@@ -13,9 +13,10 @@ use crate::query_allowlist::check_expr;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::{Input, fold};
 
-/// Of a name in double quotes, which may be a sentence.
+/// The maximum length of a policy name. A quoted name may be a whole sentence.
 const NAME_BYTES_MAX: usize = 128;
 
+/// A statement that manages row-level security policies.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PolicyStatement {
     Create(Box<CreatePolicy>),
@@ -39,7 +40,7 @@ pub struct CreatePolicy {
     pub check: Option<ast::Expr>,
 }
 
-/// `None`, and nothing is read, if the statement is of another kind.
+/// Parses a policy statement. Returns `None` for any other statement, without consuming a token.
 pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<PolicyStatement>, Error> {
     Ok(Some(if input.eat("CREATE POLICY") {
         PolicyStatement::Create(Box::new(create(input)?))
@@ -65,26 +66,30 @@ fn create(input: &mut Input<'_>) -> Result<CreatePolicy, Error> {
     if input.is("AS RESTRICTIVE") {
         return Err(Error::UnsupportedClause {
             clause: "AS RESTRICTIVE".to_owned(),
-            hint: Some("join its condition to each policy by AND"),
+            hint: Some("add its condition to each policy with AND"),
         });
     }
     let command = command(input)?;
     if input.is("TO") {
         return Err(Error::UnsupportedClause {
             clause: "TO in CREATE POLICY".to_owned(),
-            hint: Some("leave it out: policies are for the role user, and all other roles pass"),
+            hint: Some(
+                "remove it: policies apply to the role `user`, and all other roles bypass them",
+            ),
         });
     }
     let (using, check) = (clause(input, "USING")?, clause(input, "WITH CHECK")?);
     input.expect_end()?;
     let mistake = match (command, &using, &check) {
         (PolicyCommand::Insert, Some(_), _) | (PolicyCommand::Insert, _, None) => {
-            Some("a policy FOR INSERT has WITH CHECK (…) and no USING")
+            Some("a policy FOR INSERT needs WITH CHECK (…) and cannot have USING")
         }
         (PolicyCommand::Insert, ..) => None,
-        (_, None, _) => Some("the policy needs USING (…), which says for which rows it is"),
+        (_, None, _) => {
+            Some("the policy needs USING (…), which selects the rows that it applies to")
+        }
         (PolicyCommand::Select | PolicyCommand::Delete, _, Some(_)) => {
-            Some("a policy FOR SELECT or DELETE has no WITH CHECK: it writes no row")
+            Some("a policy FOR SELECT or DELETE cannot have WITH CHECK, because no row is written")
         }
         _ => None,
     };
@@ -106,7 +111,7 @@ fn name(input: &mut Input<'_>) -> Result<String, Error> {
     };
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         return Err(Error::invalid(format!(
-            "the name of a policy has 1 to {NAME_BYTES_MAX} bytes without control characters"
+            "a policy name must have 1 to {NAME_BYTES_MAX} bytes and no control characters"
         )));
     }
     input.parser.advance_token();

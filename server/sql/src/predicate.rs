@@ -1,5 +1,8 @@
-//! The filter of a live query: SQL's three-valued logic over one row, without a planner. It gives for each row what
-//! DataFusion gives for the same filter; what it could not evaluate so is refused when the subscription begins.
+//! Row filters for live queries, policies and topic sources, evaluated with SQL's three-valued logic and without the
+//! planner.
+//!
+//! A predicate returns the same result as DataFusion for every row. A filter for which that cannot be guaranteed is
+//! rejected when it is bound.
 
 use std::cmp::Ordering;
 
@@ -18,13 +21,14 @@ use crate::expr::{ColumnScope, Comparison, Node, RowValues, Typed, compile};
 use crate::functions::Function;
 use crate::point_filter::{KeyPart, equal_key};
 
-/// A row filter with the values of its parameters and of CURRENT_USER() in it.
+/// A row filter whose parameters and CURRENT_USER() are bound.
 #[derive(Clone, Debug)]
 pub struct Predicate(Filter);
 
+/// The representation of a predicate.
 #[derive(Clone, Debug)]
 enum Filter {
-    /// `column = constant`, of which a server may have a million: held without a tree.
+    /// `column = constant`. A server may hold a million of these, so they are stored without an expression tree.
     Equal {
         column: usize,
         constant: Value,
@@ -33,7 +37,7 @@ enum Filter {
 }
 
 impl Predicate {
-    /// Refuses whatever depends on more than the row, and whatever only the planner can evaluate.
+    /// Compiles and binds `filter`. Rejects filters that depend on more than the row, or that need the planner.
     pub fn bind(
         filter: &ast::Expr,
         table: &TableDef,
@@ -58,7 +62,8 @@ impl Predicate {
         }))
     }
 
-    /// [`bind`](Self::bind) for a filter that is kept and holds for everybody: it has neither parameters nor a current user.
+    /// Like [`bind`](Self::bind), for a stored filter that applies to all users. It cannot use parameters or
+    /// CURRENT_USER().
     pub(crate) fn of_row_alone(filter: &ast::Expr, table: &TableDef) -> Result<Self, Error> {
         let scope = ColumnScope::Table { table, alias: None };
         let mut is_of_statement = false;
@@ -76,12 +81,14 @@ impl Predicate {
         if is_of_statement {
             return Err(Error::NotSimple("a parameter or CURRENT_USER()".to_owned()));
         }
-        let unused = UserId::new("nobody").expect("a plain word names a user");
+        let unused = UserId::new("nobody").expect("a plain word is a valid user name");
         Self::bind(filter, table, None, &[], &unused)
     }
 
-    /// Whether the row passes: a filter that is NULL does not let it. `row` has the values of all columns, `seq` is its
-    /// `_seq`. Errors are those of the expression on this row, such as a division by zero, or too much text to compare.
+    /// Returns whether a row matches. NULL counts as false. `row` has the values of all columns, and `seq` is its
+    /// `_seq`.
+    ///
+    /// Fails if the expression fails on this row, for example by dividing by zero or scanning too much text.
     pub fn matches(&self, row: &[Value], seq: SeqId) -> Result<bool, Error> {
         match &self.0 {
             Filter::Equal { column, constant } => {
@@ -96,7 +103,7 @@ impl Predicate {
         }
     }
 
-    /// What the filter says about single columns of the table that it was bound to.
+    /// Returns the filter's per-column restrictions. `table` must be the table that it was bound to.
     #[must_use]
     pub fn restrictions(&self, table: &TableDef) -> Vec<Restriction> {
         match &self.0 {
@@ -110,8 +117,8 @@ impl Predicate {
         }
     }
 
-    /// A column, and the one value in it with which a row can pass; if the filter is such that one follows. `table` is
-    /// the one that it was bound to.
+    /// Returns a column and the value that it must equal in every matching row, if the filter implies one. `table` must
+    /// be the table that it was bound to.
     #[must_use]
     pub fn equality(&self, table: &TableDef) -> Option<(usize, Value)> {
         let value_of = |(column, constant): (usize, &Value)| match equal_key(
@@ -131,7 +138,7 @@ impl Predicate {
     }
 }
 
-/// The parts of `column = constant`, in either order.
+/// Returns the operands of `column = constant` or `constant = column`.
 fn compared(filter: &Typed) -> Option<(usize, &Value)> {
     let Node::Compare {
         operator: Comparison::Equal,

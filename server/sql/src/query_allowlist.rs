@@ -1,5 +1,7 @@
-//! What a query may contain: everything that is written must mean something to the planner, and nothing may reach
-//! beyond the tables that a caller sees. What is not on the list is refused by name.
+//! Checks a query against an allow-list of clauses, and rejects any other clause by name.
+//!
+//! This guarantees that the planner ignores no part of a query, and that a query reaches only the tables that the
+//! caller can see.
 
 mod expr;
 
@@ -18,11 +20,13 @@ use crate::error::Error;
 use crate::token_reader::fold;
 pub(crate) use expr::check_column;
 
-/// Tables, views and table functions that one statement may read, each counted as often as WITH repeats it: a chain of
-/// CTEs that each name the one before twice would double the plan with every step.
+/// The maximum number of tables, views and table functions that one statement reads.
+///
+/// A CTE's tables count once per reference, because a chain of CTEs that each reference the previous one twice doubles
+/// the plan at every step.
 pub const RELATIONS_MAX: usize = 256;
 
-/// Functions that may stand in FROM.
+/// The functions that are allowed in FROM.
 const TABLE_FUNCTIONS: [&str; 3] = ["generate_series", "range", "unnest"];
 
 /// Checks a whole query.
@@ -45,7 +49,7 @@ pub(crate) fn check_returning(items: &[SelectItem]) -> Result<(), Error> {
         .try_for_each(|item| finish(item.visit(&mut Check::default())))
 }
 
-/// Checks that an expression does not depend on a row, a parameter or a query, so that it can be a default.
+/// Checks that an expression has no columns, parameters or subqueries, so that it can be a column default.
 pub(crate) fn check_constant(expr: &mut Expr) -> Result<(), Error> {
     check_expr(expr)?;
     finish(Visit::visit(expr, &mut Constant))
@@ -59,7 +63,7 @@ pub(crate) fn check_stored(query: &Query) -> Result<(), Error> {
         fn pre_visit_value(&mut self, value: &ValueWithSpan) -> ControlFlow<Error> {
             match value.value {
                 Value::Placeholder(_) => {
-                    ControlFlow::Break(Error::invalid("a view has no parameters"))
+                    ControlFlow::Break(Error::invalid("a view cannot have parameters"))
                 }
                 _ => ControlFlow::Continue(()),
             }
@@ -82,7 +86,7 @@ fn flow(result: Result<(), Error>) -> ControlFlow<Error> {
     }
 }
 
-/// Refuses a clause that is there.
+/// Rejects `clause` if it is present.
 fn refuse(present: bool, clause: &str) -> Result<(), Error> {
     if present {
         Err(Error::unsupported(clause))
@@ -91,7 +95,7 @@ fn refuse(present: bool, clause: &str) -> Result<(), Error> {
     }
 }
 
-/// sqlparser knows `FROM unnest(…)` for what it is in its own dialects only.
+/// A visitor that rewrites `FROM unnest(…)` to an UNNEST node, which sqlparser produces only in its built-in dialects.
 struct Unnests;
 
 impl VisitorMut for Unnests {
@@ -125,13 +129,14 @@ impl VisitorMut for Unnests {
     }
 }
 
+/// A visitor that rejects everything that a column default cannot contain.
 struct Constant;
 
 impl Visitor for Constant {
     type Break = Error;
 
     fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<Error> {
-        ControlFlow::Break(Error::invalid("a default contains no query"))
+        ControlFlow::Break(Error::invalid("a default cannot contain a subquery"))
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Error> {
@@ -145,7 +150,7 @@ impl Visitor for Constant {
                 ..
             }) => Ok(()),
             Expr::Function(function) => Err(Error::invalid(format!(
-                "a default cannot use `{}` over rows",
+                "a default cannot use `{}` with OVER or FILTER",
                 function.name
             ))),
             _ => Ok(()),
@@ -155,23 +160,24 @@ impl Visitor for Constant {
     fn pre_visit_value(&mut self, value: &ValueWithSpan) -> ControlFlow<Error> {
         match value.value {
             Value::Placeholder(_) => {
-                ControlFlow::Break(Error::invalid("a default has no parameters"))
+                ControlFlow::Break(Error::invalid("a default cannot have parameters"))
             }
             _ => ControlFlow::Continue(()),
         }
     }
 }
 
-/// One query that is being visited.
+/// The state of one query on the visitor's stack.
 #[derive(Default)]
 struct Frame {
-    /// Names of WITH whose queries are still to come; queries directly below are visited in this order.
+    /// The names of the CTEs that have not been visited yet, in the order in which their queries are visited.
     pending: std::collections::VecDeque<String>,
-    /// Relations behind each name of WITH.
+    /// The number of relations that each CTE reads.
     ctes: Vec<(String, usize)>,
     relations: usize,
 }
 
+/// A visitor that applies the allow-list and counts relations.
 #[derive(Default)]
 struct Check {
     frames: Vec<Frame>,
@@ -234,7 +240,7 @@ impl Visitor for Check {
 
     fn pre_visit_statement(&mut self, _: &sqlparser::ast::Statement) -> ControlFlow<Error> {
         ControlFlow::Break(Error::unsupported(
-            "a statement that changes rows inside a query",
+            "a data-modifying statement inside a query",
         ))
     }
 }
@@ -261,7 +267,7 @@ impl Check {
 fn check_relations(relations: usize) -> Result<(), Error> {
     if relations > RELATIONS_MAX {
         return Err(Error::TooMany {
-            what: "tables in one query, counting each use of a WITH",
+            what: "tables in one query, counting each reference to a CTE",
             max: RELATIONS_MAX,
         });
     }
@@ -298,14 +304,14 @@ fn check_query_clauses(query: &Query) -> Result<(), Error> {
         Some(LimitClause::OffsetCommaLimit { .. }) => {
             return Err(Error::UnsupportedClause {
                 clause: "LIMIT offset, count".to_owned(),
-                hint: Some("write LIMIT count OFFSET offset"),
+                hint: Some("use LIMIT count OFFSET offset"),
             });
         }
     }
     if let Some(Fetch { .. }) = fetch {
         return Err(Error::UnsupportedClause {
             clause: "FETCH".to_owned(),
-            hint: Some("write LIMIT"),
+            hint: Some("use LIMIT"),
         });
     }
     if let Some(lock) = locks.first() {
@@ -330,7 +336,7 @@ fn check_cte(cte: &Cte) -> Result<(), Error> {
     refuse(materialized.is_some(), "MATERIALIZED")
 }
 
-/// The set operations form a chain whose length was bounded by its tokens.
+/// Checks a query body. The recursion is safe because tokenization has already limited the number of set operations.
 fn check_body(body: &SetExpr) -> Result<(), Error> {
     match body {
         SetExpr::Select(_) | SetExpr::Query(_) => Ok(()),
@@ -353,7 +359,7 @@ fn check_body(body: &SetExpr) -> Result<(), Error> {
         SetExpr::Merge(_) => Err(Error::unsupported("MERGE inside a query")),
         SetExpr::Table(table) => Err(Error::UnsupportedClause {
             clause: table.to_string(),
-            hint: Some("write SELECT * FROM"),
+            hint: Some("use SELECT * FROM"),
         }),
     }
 }
@@ -362,7 +368,7 @@ fn check_order_by(order_by: &OrderBy, body: &SetExpr) -> Result<(), Error> {
     let OrderBy { kind, interpolate } = order_by;
     refuse(interpolate.is_some(), "INTERPOLATE")?;
     match kind {
-        // The planner knows the columns of a SELECT alone.
+        // The planner can expand ALL only for a bare SELECT.
         OrderByKind::All(_) => refuse(
             !matches!(body, SetExpr::Select(_)),
             "ORDER BY ALL after UNION, INTERSECT, EXCEPT, VALUES or parentheses",
@@ -413,7 +419,7 @@ fn check_select(select: &Select) -> Result<(), Error> {
     if top.is_some() {
         return Err(Error::UnsupportedClause {
             clause: "TOP".to_owned(),
-            hint: Some("write LIMIT"),
+            hint: Some("use LIMIT"),
         });
     }
     refuse(exclude.is_some(), "EXCLUDE after the list of columns")?;
@@ -438,7 +444,7 @@ fn check_select_item(item: &SelectItem) -> Result<(), Error> {
     match item {
         SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. } => Ok(()),
         SelectItem::ExprWithAliases { .. } => {
-            Err(Error::unsupported("several aliases of one expression"))
+            Err(Error::unsupported("more than one alias for an expression"))
         }
         SelectItem::Wildcard(options) => check_wildcard(options),
         SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(_), options) => {
@@ -463,7 +469,7 @@ fn check_wildcard(options: &WildcardAdditionalOptions) -> Result<(), Error> {
     refuse(opt_ilike.is_some(), "* ILIKE")?;
     refuse(opt_except.is_some(), "* EXCEPT")?;
     refuse(opt_rename.is_some(), "* RENAME")?;
-    refuse(opt_alias.is_some(), "an alias of *")
+    refuse(opt_alias.is_some(), "an alias for *")
 }
 
 fn check_joins(from: &TableWithJoins) -> Result<(), Error> {
@@ -542,7 +548,7 @@ fn check_table_factor(factor: &TableFactor) -> Result<(), Error> {
             table_with_joins,
             alias,
         } => {
-            refuse(alias.is_some(), "an alias of a join in parentheses")?;
+            refuse(alias.is_some(), "an alias for a parenthesized join")?;
             check_joins(table_with_joins)
         }
         TableFactor::TableFunction { .. } => Err(Error::unsupported("TABLE (…)")),
@@ -573,10 +579,10 @@ fn check_named_table(factor: &TableFactor) -> Result<(), Error> {
         return Ok(());
     };
     refuse(!with_hints.is_empty(), "WITH (…) after a table")?;
-    refuse(version.is_some(), "a version of a table")?;
+    refuse(version.is_some(), "a table version")?;
     refuse(*with_ordinality, "WITH ORDINALITY")?;
     refuse(!partitions.is_empty(), "PARTITION")?;
-    refuse(json_path.is_some(), "a path into a table")?;
+    refuse(json_path.is_some(), "a JSON path after a table name")?;
     refuse(sample.is_some(), "TABLESAMPLE")?;
     refuse(!index_hints.is_empty(), "an index hint")?;
     if let Some(args) = args {
@@ -598,11 +604,11 @@ fn check_table_function(name: &ObjectName) -> Result<(), Error> {
     }
     Err(Error::UnsupportedClause {
         clause: format!("the table function `{name}`"),
-        hint: Some("table functions are generate_series, range and unnest"),
+        hint: Some("the supported table functions are generate_series, range and unnest"),
     })
 }
 
-/// The parts of a name, folded.
+/// Returns the case-folded parts of a name.
 pub(crate) fn folded_parts(name: &ObjectName) -> Result<Vec<String>, Error> {
     let parts = name.0.iter().map(|part| match part {
         ObjectNamePart::Identifier(ident) => Ok(fold(ident)),
@@ -618,11 +624,11 @@ fn single_part(name: &ObjectName) -> Option<&Ident> {
     }
 }
 
-/// `[namespace.]name`: files and catalogs cannot be named.
+/// Checks for `[namespace.]name`, so that a query cannot name a file or a catalog.
 fn check_table_name(name: &ObjectName) -> Result<(), Error> {
     if name.0.len() > 2 {
         return Err(Error::invalid(format!(
-            "`{name}` has too many parts: a table is named namespace.name"
+            "`{name}` has too many parts: expected namespace.table"
         )));
     }
     name.0.iter().try_for_each(|part| match part {
@@ -650,6 +656,6 @@ fn check_alias(alias: &TableAlias) -> Result<(), Error> {
     refuse(at.is_some(), "AT after an alias")?;
     refuse(
         columns.iter().any(|column| column.data_type.is_some()),
-        "types in an alias",
+        "a column type in an alias",
     )
 }

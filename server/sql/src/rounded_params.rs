@@ -1,8 +1,7 @@
-//! Parameters that are not the numbers that were written.
+//! Detects numeric parameters that were silently rounded when the request's JSON was parsed.
 //!
-//! JSON reads a number with a point as a DOUBLE. Of one with more digits than that keeps it makes another, which may
-//! look as if it had been written so: 99999999999999.999 becomes 1e14. What was written stands only in the text of the
-//! request.
+//! The JSON parser reads a number with a decimal point as a DOUBLE. If it has too many digits, the rounded result can
+//! look exact: 99999999999999.999 becomes 1e14. Only the request's text still has the original digits.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +12,12 @@ use serde_json::value::RawValue;
 use crate::error::Error;
 use crate::expr::literal::is_rounded_unseen;
 
-/// The numbers as they were written, by position from 0.
+/// The original text of the silently rounded parameters, keyed by 0-based index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoundedParams(BTreeMap<usize, Box<str>>);
 
 impl RoundedParams {
-    /// Compares each parameter with the text that it was read from. `None` if all are what was written, or show that
-    /// they are not.
+    /// Compares each parameter with its source text. Returns `None` if every parameter is exact or visibly rounded.
     #[must_use]
     pub fn find(params: &[Json], written: &[&RawValue]) -> Option<Self> {
         let mut rounded = BTreeMap::new();
@@ -34,7 +32,8 @@ impl RoundedParams {
         (!rounded.is_empty()).then_some(Self(rounded))
     }
 
-    /// Refuses the parameter at `index` for a DECIMAL. To every other type it is the DOUBLE that it would be in SQL.
+    /// Rejects a rounded parameter that is used as a DECIMAL. For other types it is a DOUBLE, as the same literal would
+    /// be.
     pub fn check(&self, index: usize, data_type: DataType) -> Result<(), Error> {
         if matches!(data_type, DataType::Decimal { .. }) && self.0.contains_key(&index) {
             return Err(Error::Parameter {
@@ -45,13 +44,13 @@ impl RoundedParams {
         Ok(())
     }
 
-    /// The number at `index`, if it is one of them.
+    /// Returns the original text of the parameter at `index`, if it was rounded.
     #[must_use]
     pub fn written(&self, index: usize) -> Option<&str> {
         self.0.get(&index).map(|written| &**written)
     }
 
-    /// What became of them, without signs.
+    /// Returns the absolute values that the parameters were rounded to.
     pub fn doubles(&self) -> impl Iterator<Item = f64> {
         self.0
             .values()
@@ -59,7 +58,8 @@ impl RoundedParams {
             .map(f64::abs)
     }
 
-    /// Puts text in their place. A live query reads it as a cell of the column that it is compared with.
+    /// Replaces each rounded parameter with its original text as a string. A live query decodes that string as the type
+    /// of the column that it is compared with.
     pub fn write_out(&self, params: &mut [Json]) {
         for (index, written) in &self.0 {
             if let Some(param) = params.get_mut(*index) {
@@ -81,13 +81,13 @@ mod tests {
             ("0.10000000000000001", true),
             ("1.0000000000000000001e3", true),
             ("10000000000000000000001", true),
-            // They have kept all digits.
+            // These keep all of their digits.
             ("0.1", false),
             ("1e14", false),
             ("100000000000000.00000", false),
             ("0.00000000000000000001", false),
             ("9007199254740993", false),
-            // They show that they have not.
+            // These are visibly rounded.
             ("12345678901234567.89", false),
             ("0.30000000000000004", false),
             ("\"99999999999999.999\"", false),

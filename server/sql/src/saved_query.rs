@@ -1,4 +1,4 @@
-//! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY.
+//! Parses SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY.
 
 use crate::error::Error;
 use crate::statement::IfExists;
@@ -6,9 +6,10 @@ use crate::token_reader::Input;
 
 const NAME_CHARS_MAX: usize = 200;
 
+/// A statement that manages saved queries and the query history.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SavedQueryStatement {
-    /// Into the history if it has no name.
+    /// Saves a query under `name`, or in the history if it has no name.
     Save {
         name: Option<String>,
         text: String,
@@ -21,7 +22,7 @@ pub enum SavedQueryStatement {
     ClearHistory,
 }
 
-/// `None` if the statement is of another kind.
+/// Parses a saved query statement. Returns `None` for any other statement.
 pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<SavedQueryStatement>, Error> {
     Ok(Some(if input.eat("SAVE QUERY") {
         let name = if input.eat("TO HISTORY") {
@@ -54,7 +55,7 @@ fn name(input: &mut Input<'_>) -> Result<String, Error> {
     let name = input.string("the name of a query")?;
     if name.trim().is_empty() || name.chars().count() > NAME_CHARS_MAX {
         return Err(Error::invalid(format!(
-            "the name of a query has 1 to {NAME_CHARS_MAX} characters"
+            "a query name must have 1 to {NAME_CHARS_MAX} characters"
         )));
     }
     Ok(name)

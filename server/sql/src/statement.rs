@@ -1,6 +1,6 @@
-//! Typed SQL: what a statement asks for, with nothing left to guess.
+//! The typed form of every SQL statement, as the parser returns it.
 //!
-//! Expressions stay in sqlparser's syntax tree: the executor compiles the simple ones itself and plans the others.
+//! Expressions remain sqlparser ASTs. The executor compiles simple ones itself and passes the others to the planner.
 
 use kalam_link_core::{DataType, Role};
 use kalam_model::{AccessLevel, FlushPolicy, Impersonation, TableKind, WriteLevel};
@@ -14,27 +14,31 @@ use crate::storage::StorageStatement;
 use crate::subscribe::Subscription;
 use crate::topic::TopicStatement;
 
-/// A table, view or index as written: the namespace may be left to the request. Unquoted names are folded to lower case.
+/// The name of a table, view, index or topic. Unquoted names are folded to lower case. Without a namespace, the
+/// request's default namespace applies.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TableRef {
     pub namespace: Option<String>,
     pub name: String,
 }
 
-/// Whether a statement minds that what it makes exists, or that what it removes does not.
+/// The behaviour of CREATE when the object exists, or of DROP when it does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfExists {
-    /// `IF [NOT] EXISTS`: then nothing happens.
+    /// `IF [NOT] EXISTS`: the statement does nothing.
     Ignore,
     Fail,
 }
 
-/// One statement.
-#[expect(clippy::large_enum_variant, reason = "one statement is made at a time")]
+/// A parsed SQL statement.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "statements are created one at a time"
+)]
 #[derive(Clone, Debug, PartialEq)]
 pub enum Statement {
-    // Rows.
-    /// SELECT, VALUES, WITH, set operations. Passed the allow-list: no INTO, no locks, no table functions on files.
+    // Queries, DML and transactions.
+    /// SELECT, VALUES, WITH or a set operation. It has passed the allow-list, so it has no INTO, locks or file access.
     Select(Box<ast::Query>),
     Explain {
         analyze: bool,
@@ -77,7 +81,7 @@ pub enum Statement {
         table: TableRef,
         change: AlterTable,
     },
-    /// `kind` if the statement names one: another kind of table is then an error.
+    /// `kind` is the table type, if the statement names one. Dropping a table of another type is then an error.
     DropTable {
         table: TableRef,
         kind: Option<TableKind>,
@@ -135,7 +139,7 @@ pub enum Statement {
     /// Topics and their consumers.
     Topic(Box<TopicStatement>),
 
-    /// Part of the language, not of this server: answered with UNSUPPORTED and this name.
+    /// A KalamDB statement that this server does not implement. Executing it fails with UNSUPPORTED and names `what`.
     Unsupported {
         what: String,
     },
@@ -144,7 +148,7 @@ pub enum Statement {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Insert {
     pub table: TableRef,
-    /// Empty if the statement names none: then all, in the order of the table.
+    /// The column list. If it is empty, all columns are assigned in table order.
     pub columns: Vec<String>,
     pub source: InsertSource,
     pub conflict: Option<OnConflict>,
@@ -152,6 +156,7 @@ pub struct Insert {
     pub returning: Vec<ast::SelectItem>,
 }
 
+/// The rows that an INSERT adds.
 #[derive(Clone, Debug, PartialEq)]
 pub enum InsertSource {
     /// Rows of expressions; `DEFAULT` is [`Cell::Default`].
@@ -161,8 +166,9 @@ pub enum InsertSource {
 
 #[expect(
     clippy::large_enum_variant,
-    reason = "nearly every cell is an expression"
+    reason = "nearly every value is an expression"
 )]
+/// A value in VALUES or SET: an expression or the keyword DEFAULT.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Cell {
     Default,
@@ -171,16 +177,16 @@ pub enum Cell {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct OnConflict {
-    /// Columns between the parentheses; empty if left out (DO NOTHING only).
+    /// The conflict target. It may be empty only with DO NOTHING.
     pub target: Vec<String>,
     pub action: ConflictAction,
 }
 
-#[expect(clippy::large_enum_variant, reason = "one for each statement")]
+#[expect(clippy::large_enum_variant, reason = "a statement has at most one")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConflictAction {
     Nothing,
-    /// In the expressions `excluded.c` is the row that was to be inserted, `c` and `t.c` the one that is there.
+    /// DO UPDATE. In its expressions, `excluded.c` is the proposed row, and `c` or `t.c` is the existing row.
     Update {
         assignments: Vec<Assignment>,
         filter: Option<ast::Expr>,
@@ -216,23 +222,23 @@ pub struct CreateTable {
     pub if_exists: IfExists,
     pub kind: TableKind,
     pub columns: Vec<NewColumn>,
-    /// Names in key order, from either way of writing PRIMARY KEY.
+    /// The key columns in key order, from either a column constraint or a table constraint.
     pub primary_key: Vec<String>,
     pub options: NewOptions,
 }
 
-/// A column as CREATE TABLE and ADD COLUMN write it.
+/// A column definition in CREATE TABLE or ADD COLUMN.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewColumn {
     pub name: String,
     pub data_type: DataType,
     pub max_chars: Option<u32>,
     pub nullable: bool,
-    /// Checked to be constant. AUTO_INCREMENT and IDENTITY become `SNOWFLAKE_ID()`.
+    /// A constant expression. AUTO_INCREMENT and IDENTITY become `SNOWFLAKE_ID()`.
     pub default: Option<ast::Expr>,
 }
 
-/// Options that the statement names; the others keep their value or default.
+/// The table options that a statement sets. The others keep their current or default values.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NewOptions {
     pub storage_id: Option<String>,
@@ -245,6 +251,7 @@ pub struct NewOptions {
     pub deletes_on_disconnect: bool,
 }
 
+/// The change that an ALTER TABLE makes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AlterTable {
     AddColumn {
@@ -255,7 +262,7 @@ pub enum AlterTable {
         name: String,
         if_exists: IfExists,
     },
-    /// MODIFY COLUMN: `nullable` only if NULL or NOT NULL is written.
+    /// MODIFY COLUMN. `nullable` is set only if the statement has NULL or NOT NULL.
     ModifyColumn {
         name: String,
         data_type: DataType,
@@ -294,7 +301,7 @@ pub struct CreateUser {
     pub impersonation: Option<Impersonation>,
 }
 
-/// How a new account signs in. Its `Debug` form shows no password.
+/// The authentication method of a new user. Its `Debug` output omits the password.
 #[derive(Clone, PartialEq)]
 pub enum NewAuthentication {
     Password(String),
@@ -312,7 +319,7 @@ impl std::fmt::Debug for NewAuthentication {
     }
 }
 
-/// Its `Debug` form shows no password.
+/// The change that an ALTER USER makes. Its `Debug` output omits the password.
 #[derive(Clone, PartialEq)]
 pub enum AlterUser {
     Password(String),

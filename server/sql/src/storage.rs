@@ -1,4 +1,4 @@
-//! The statements of the cold tier: storages, flushes, manifests and jobs.
+//! Parses the statements that manage the cold tier: storages, flushes, manifests and jobs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,9 +11,10 @@ use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
 use crate::token_reader::Input;
 
-/// A key of a service account has some 2,400.
+/// The maximum size of a clause's value. For comparison, a service account key has about 2,400 bytes.
 const CLAUSE_BYTES_MAX: usize = 16 << 10;
 
+/// A statement that manages the cold tier.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StorageStatement {
     Create {
@@ -51,7 +52,7 @@ pub enum StorageStatement {
     },
 }
 
-/// Which tables a statement is about.
+/// The tables that a statement applies to: one table, a namespace, or all of them.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Tables {
     One(TableRef),
@@ -59,7 +60,7 @@ pub enum Tables {
     All,
 }
 
-/// What CREATE and ALTER STORAGE can say.
+/// A clause of CREATE STORAGE or ALTER STORAGE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Clause {
     Type,
@@ -91,7 +92,7 @@ const CHANGEABLE: [(&str, Clause); 6] = [
     ("CONFIG", Clause::Config),
 ];
 
-/// The text of each clause that was written. Its `Debug` form shows none.
+/// The value of each clause in a statement. Its `Debug` output omits the values, which may be credentials.
 #[derive(Clone, Default, PartialEq)]
 pub struct Clauses(BTreeMap<Clause, String>);
 
@@ -111,11 +112,11 @@ impl Clauses {
         input.eat_token(&Token::Eq);
         let text = match input.word(0).filter(|_| clause == Clause::Type) {
             Some(_) => input.name("a type")?,
-            None => input.string(&format!("the text of {word}"))?,
+            None => input.string(&format!("the value of {word}"))?,
         };
         if text.len() > CLAUSE_BYTES_MAX {
             return Err(Error::invalid(format!(
-                "{word} has more than {CLAUSE_BYTES_MAX} bytes"
+                "{word} is longer than {CLAUSE_BYTES_MAX} bytes"
             )));
         }
         match self.0.insert(clause, text) {
@@ -131,7 +132,7 @@ impl fmt::Debug for Clauses {
     }
 }
 
-/// `None`, and nothing is read, if the statement is of another kind.
+/// Parses a storage statement. Returns `None` for any other statement, without consuming a token.
 pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<StorageStatement>, Error> {
     Ok(Some(if input.eat("STORAGE") {
         command(input)?
@@ -160,7 +161,7 @@ pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<StorageStatement
     }))
 }
 
-/// An identifier, or a string as after STORAGE_ID. Capitals do not count in either.
+/// Parses a storage id, which is a case-insensitive identifier or string.
 pub(crate) fn id(input: &mut Input<'_>) -> Result<String, Error> {
     const WHAT: &str = "the id of a storage";
     let id = match input.token() {
@@ -171,7 +172,7 @@ pub(crate) fn id(input: &mut Input<'_>) -> Result<String, Error> {
     Ok(id.to_ascii_lowercase())
 }
 
-/// After STORAGE.
+/// Parses the rest of a statement that starts with `STORAGE`.
 fn command(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
     if input.eat("FLUSH") {
         tables(input).map(StorageStatement::Flush)
@@ -222,7 +223,7 @@ fn create(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
     })
 }
 
-/// `SET clause [[,] [SET] clause …]`
+/// Parses the rest of `ALTER STORAGE`: an id, then `TAKE LEASE` or `SET clause [[,] [SET] clause …]`.
 fn alter(input: &mut Input<'_>) -> Result<StorageStatement, Error> {
     input.hide();
     let id = id(input)?;

@@ -1,5 +1,5 @@
-//! The SQL of a subscription: one table, its columns, a filter, an order and a limit. Every other clause is refused by
-//! name, with INVALID_SQL.
+//! Parses the SQL of a subscription: one table, its columns, a filter, an order and a limit. Any other clause is
+//! rejected by name with INVALID_SQL.
 
 use std::fmt::Write as _;
 
@@ -26,7 +26,7 @@ use crate::{dml, query_allowlist};
 
 pub(crate) mod bind;
 
-/// What a subscription asks for, before it is known what its names mean.
+/// A parsed subscription whose names are not resolved yet.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subscription {
     pub table: TableRef,
@@ -35,21 +35,21 @@ pub struct Subscription {
     pub filter: Option<Expr>,
     pub order_by: Vec<OrderName>,
     pub limit: Option<Limit>,
-    /// What OPTIONS says.
+    /// The OPTIONS clause.
     pub options: SubscribeOptions,
-    /// Highest `$n`; 0 without parameters.
+    /// The highest `$n`, or 0 if there are no parameters.
     pub parameters: usize,
 }
 
-/// A column as written, folded.
+/// An unresolved, case-folded column name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnName {
-    /// Nothing, a table or alias, or namespace and table.
+    /// Empty, a table name or alias, or a namespace and table name.
     pub qualifier: Vec<String>,
     pub name: String,
 }
 
-/// An item after SELECT.
+/// An unresolved item of the select list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SelectedName {
     /// `*`, or `t.*`.
@@ -59,7 +59,7 @@ pub enum SelectedName {
     Column(ColumnName),
 }
 
-/// A term of ORDER BY.
+/// An unresolved ORDER BY term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OrderName {
     pub column: ColumnName,
@@ -67,12 +67,12 @@ pub struct OrderName {
     pub nulls_first: Option<bool>,
 }
 
-/// Reads the SQL that a client subscribes with: `SELECT …`, or `SUBSCRIBE TO …` as over HTTP.
+/// Parses the SQL of a WebSocket subscription: `SELECT …`, or `SUBSCRIBE TO …` as over HTTP.
 pub fn parse_subscription(text: &str) -> Result<Subscription, Error> {
     let mut pieces = split(text);
     let piece = pieces.next().ok_or(Error::Empty)?;
     if pieces.next().is_some() {
-        return Err(Error::invalid("a subscription is one statement"));
+        return Err(Error::invalid("a subscription must be a single statement"));
     }
     if piece.code_bytes > CODE_BYTES_MAX {
         return Err(Error::TooLong {
@@ -97,12 +97,12 @@ fn parse_piece(text: &str) -> Result<Subscription, Error> {
     Ok(subscription)
 }
 
-/// Stands at SUBSCRIBE.
+/// Parses SUBSCRIBE TO, starting at the keyword.
 pub(crate) fn subscribe(input: &mut Input<'_>) -> Result<Subscription, Error> {
     subscribe_to(input).map_err(in_subscription)
 }
 
-/// Whatever is wrong with the text of a subscription is INVALID_SQL.
+/// Converts an error in a subscription's SQL to one with the code INVALID_SQL.
 pub(crate) fn in_subscription(error: Error) -> Error {
     use kalam_link_core::ErrorCode;
     match error {
@@ -125,7 +125,7 @@ pub(crate) fn in_subscription(error: Error) -> Error {
 }
 
 fn refused(clause: impl std::fmt::Display) -> Error {
-    Error::invalid(format!("{clause} is not possible in a subscription"))
+    Error::invalid(format!("{clause} is not supported in a subscription"))
 }
 
 fn refuse(present: bool, clause: &str) -> Result<(), Error> {
@@ -150,7 +150,7 @@ fn subscribe_to(input: &mut Input<'_>) -> Result<Subscription, Error> {
     Ok(subscription)
 }
 
-/// `t [WHERE …]`
+/// Parses the short form `t [WHERE …]`.
 fn whole_rows(input: &mut Input<'_>) -> Result<Subscription, Error> {
     let table = input.table("SELECT or the name of a table")?;
     let mut filter = None;
@@ -187,11 +187,11 @@ fn checked_filter(mut filter: Option<Expr>) -> Result<Option<Expr>, Error> {
     Ok(filter)
 }
 
-/// Stands at SELECT.
+/// Parses the SELECT of a subscription, starting at the keyword.
 fn select(input: &mut Input<'_>) -> Result<Subscription, Error> {
     let mut query = input.query()?;
     check_query(&mut query)?;
-    // The other clauses of a query are refused everywhere.
+    // The allow-list has already rejected the remaining clauses.
     let ast::Query {
         with,
         body,
@@ -231,7 +231,7 @@ fn select(input: &mut Input<'_>) -> Result<Subscription, Error> {
     })
 }
 
-/// Refuses the clauses that a query may have, but not a subscription.
+/// Rejects the clauses that are valid in a query but not in a subscription.
 fn check_select(select: &ast::Select) -> Result<(), Error> {
     match &select.distinct {
         Some(Distinct::On(_)) => return Err(refused("DISTINCT ON")),
@@ -269,7 +269,7 @@ fn selected(item: SelectItem) -> Result<SelectedName, Error> {
         SelectItem::ExprWithAlias { expr, alias } => {
             let column = column(&expr)?;
             if column.name != fold(&alias) {
-                return Err(refused(format!("the alias {alias} of a column")));
+                return Err(refused(format!("the column alias {alias}")));
             }
             return Ok(SelectedName::Column(column));
         }
@@ -325,7 +325,7 @@ fn limit(clause: LimitClause) -> Result<Option<Limit>, Error> {
     let Some(limit) = limit else { return Ok(None) };
     let known = Limit::read(&limit)?.ok_or_else(|| {
         Error::invalid(format!(
-            "LIMIT of a subscription is a whole number or a parameter, not {}",
+            "LIMIT in a subscription must be an integer or a parameter, not {}",
             shorten(&limit)
         ))
     })?;
@@ -333,7 +333,7 @@ fn limit(clause: LimitClause) -> Result<Option<Limit>, Error> {
 }
 
 impl Subscription {
-    /// The SELECT that means the same, without OPTIONS; names without namespace lie in `namespace`.
+    /// Formats the equivalent SELECT, without OPTIONS. An unqualified table is qualified with `namespace`.
     #[must_use]
     pub fn to_select(&self, namespace: &str) -> String {
         let columns: Vec<String> = self
@@ -382,7 +382,7 @@ impl std::fmt::Display for ColumnName {
     }
 }
 
-/// `a.b.name`, or `a.b.*`.
+/// Formats `a.b.name`, or `a.b.*` without a name.
 fn dotted(qualifier: &[String], name: Option<&str>) -> String {
     let mut text = String::new();
     for part in qualifier {
@@ -392,7 +392,7 @@ fn dotted(qualifier: &[String], name: Option<&str>) -> String {
     text + &name.map_or_else(|| "*".to_owned(), quoted)
 }
 
-/// The identifier as it must be written to be read as `name`.
+/// Quotes an identifier if it would otherwise not parse back as `name`.
 fn quoted(name: &str) -> String {
     let plain = name.bytes().enumerate().all(|(index, byte)| {
         byte.is_ascii_lowercase() || byte == b'_' || (index > 0 && byte.is_ascii_digit())

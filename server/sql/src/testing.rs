@@ -1,4 +1,4 @@
-//! What the tests of expressions share: one table with a column of each type, one row of it, fixed time and ids.
+//! Fixtures for expression tests: a table with a column of each type, one row, and a fixed time and ids.
 
 use kalam_link_core::{DataType, SeqId, UserId, Value};
 use kalam_model::{
@@ -24,7 +24,7 @@ pub(crate) fn column(name: &str, data_type: DataType) -> ColumnDef {
     }
 }
 
-/// Columns and the values of the one row.
+/// Returns each column's name, type and value in the test row.
 fn cells() -> Vec<(&'static str, DataType, Value)> {
     use DataType as D;
     use Value as V;
@@ -104,6 +104,7 @@ pub(crate) fn now() -> Timestamp {
     Timestamp(20_000 * 86_400_000_000 + 43_200_000_000)
 }
 
+/// An id source that returns constants.
 pub(crate) struct Ids;
 
 impl Ids {
@@ -162,7 +163,7 @@ pub(crate) fn eval(expression: &str) -> Result<Value, Error> {
 pub(crate) fn fails(expression: &str) -> Error {
     match eval(expression) {
         Err(error) => error,
-        Ok(value) => panic!("{expression} gives {value:?}"),
+        Ok(value) => panic!("{expression} returned {value:?}"),
     }
 }
 

@@ -1,5 +1,5 @@
-//! The tokens of one statement and what is commonly read from them. Errors never show the text of a string, because it
-//! may be a password.
+//! A cursor over the tokens of one statement, with helpers for keywords, names and strings. Errors never include the
+//! contents of a string, because it could be a password.
 
 use kalam_link_core::UserId;
 use kalam_model::name::check_new_identifier;
@@ -13,24 +13,25 @@ use crate::error::Error;
 use crate::statement::{IfExists, TableRef};
 use crate::tokenize::lower_first;
 
+/// A cursor over the tokens of one statement. It wraps sqlparser's parser for the hand-written parts of the grammar.
 pub(crate) struct Input<'a> {
     pub parser: Parser<'a>,
     dialect: &'a KalamDialect,
-    /// Line and column after the last token.
+    /// The line and column after the last token.
     end: (u64, u64),
     shown: Shown,
 }
 
-/// What errors may show of the text.
+/// The parts of a statement that an error message may quote.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shown {
     /// Everything but strings.
     Words,
-    /// Nothing: a password may stand anywhere, also without quotes.
+    /// Nothing, because a password could be anywhere, even unquoted.
     Nothing,
 }
 
-/// The name that an identifier means: unquoted ones are folded to lower case.
+/// Returns the name that an identifier denotes. Unquoted identifiers are folded to lower case.
 #[must_use]
 pub fn fold(ident: &Ident) -> String {
     match ident.quote_style {
@@ -65,7 +66,7 @@ impl<'a> Input<'a> {
         *self.token() == Token::EOF
     }
 
-    /// The next word but `n` in capitals, if it is an unquoted word.
+    /// Returns the token `n` positions ahead in upper case, if it is an unquoted word.
     pub fn word(&self, n: usize) -> Option<String> {
         match &self.parser.peek_nth_token_ref(n).token {
             Token::Word(word) if word.quote_style.is_none() => {
@@ -75,7 +76,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Whether the next tokens are these words, given in capitals.
+    /// Returns whether the next tokens are the space-separated keywords in `words`.
     pub fn is(&self, words: &str) -> bool {
         words.split(' ').enumerate().all(|(n, expected)| {
             matches!(
@@ -85,7 +86,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// Takes these words if all of them come next.
+    /// Consumes the keywords in `words` if they all come next.
     pub fn eat(&mut self, words: &str) -> bool {
         let found = self.is(words);
         if found {
@@ -105,7 +106,7 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
-    /// From here on no error shows any text of the statement.
+    /// Stops later errors from quoting any part of the statement.
     pub fn hide(&mut self) {
         self.shown = Shown::Nothing;
     }
@@ -122,7 +123,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// An error at the next token.
+    /// Returns a syntax error at the next token.
     pub fn expected(&self, what: &str) -> Error {
         let token = self.parser.peek_token_ref();
         let found = match &token.token {
@@ -149,7 +150,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Refuses what is left, naming it: a clause that is not understood must not be ignored.
+    /// Rejects any remaining token, so that an unknown clause is never ignored.
     pub fn expect_end(&self) -> Result<(), Error> {
         if self.is_at_end() {
             Ok(())
@@ -158,7 +159,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Gives an error of sqlparser our form.
+    /// Converts a sqlparser error to this crate's error type.
     pub fn lift<T>(&self, result: Result<T, ParserError>) -> Result<T, Error> {
         result.map_err(|error| match error {
             ParserError::RecursionLimitExceeded => Error::TooDeep { max: NESTING_MAX },
@@ -178,13 +179,13 @@ impl<'a> Input<'a> {
                 };
                 let found = match found {
                     "EOF" => "end of statement".to_owned(),
-                    // sqlparser shows a string as it is written.
+                    // sqlparser would quote the string's contents.
                     literal if literal.contains('\'') => "a string".to_owned(),
                     other => format!("`{}`", shorten(other)),
                 };
                 format!("expected {expected}, found {found}")
             }
-            // The rest of this message is the Rust name of a token.
+            // The rest of this message is a token's Rust name.
             None if text.starts_with("No infix parser") => "unexpected operator".to_owned(),
             None if text.contains('\'') => "malformed statement".to_owned(),
             None => lower_first(&shorten(text)),
@@ -206,7 +207,7 @@ impl<'a> Input<'a> {
         self.lift(result)
     }
 
-    /// The query that is read next may be followed by OPTIONS.
+    /// Allows the next query to be followed by an OPTIONS clause.
     pub fn options_follow(&self) {
         self.dialect.options_follow();
     }
@@ -233,7 +234,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A user name: a string, or an identifier, which folds like any other.
+    /// Parses a user name: a string, or an identifier with the usual case folding.
     pub fn user(&mut self) -> Result<String, Error> {
         let name = match self.token() {
             Token::Word(word) => {
@@ -249,13 +250,13 @@ impl<'a> Input<'a> {
             None => Err(Error::Invalid {
                 message: "invalid user name".to_owned(),
                 hint: Some(
-                    "1 to 128 bytes without control characters, slashes or white space at an end",
+                    "use 1 to 128 bytes without control characters, slashes, or leading or trailing whitespace",
                 ),
             }),
         }
     }
 
-    /// An identifier, folded and checked.
+    /// Parses, case-folds and validates an identifier.
     pub fn name(&mut self, what: &str) -> Result<String, Error> {
         match self.token() {
             Token::Word(word) => {
@@ -268,14 +269,14 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The name of something that is made.
+    /// Parses the name of a new object, which must not be reserved.
     pub fn new_name(&mut self, what: &str) -> Result<String, Error> {
         let name = self.name(what)?;
         check_new_identifier(&name)?;
         Ok(name)
     }
 
-    /// `[namespace.]name`.
+    /// Parses `[namespace.]name`.
     pub fn table(&mut self, what: &str) -> Result<TableRef, Error> {
         let first = self.name(what)?;
         if !self.eat_token(&Token::Period) {
@@ -291,7 +292,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// The table that SHOW asks about, if it names one.
+    /// Parses the optional table of a SHOW statement.
     pub fn shown_table(&mut self) -> Result<Option<TableRef>, Error> {
         let names_table = ["FOR TABLE", "FOR", "FROM", "ON"]
             .into_iter()
@@ -335,7 +336,7 @@ fn shorten(text: &str) -> String {
     }
 }
 
-/// Cuts ` at Line: 1, Column: 8` off.
+/// Splits a suffix such as ` at Line: 1, Column: 8` off a sqlparser message.
 fn split_location(text: &str) -> Option<(&str, (u64, u64))> {
     let (message, location) = text.rsplit_once(" at Line: ")?;
     let (line, column) = location.split_once(", Column: ")?;

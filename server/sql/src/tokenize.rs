@@ -1,5 +1,6 @@
-//! Text to tokens, and what can be refused by looking at tokens alone: everything that would make the parser recurse or
-//! search without bound, before a tree that deep exists.
+//! Tokenizes a statement and enforces complexity limits on its tokens.
+//!
+//! Input that would make the parser recurse or backtrack without bound is rejected here, before a deep tree exists.
 
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
@@ -7,24 +8,24 @@ use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer, Word};
 use crate::dialect::KalamDialect;
 use crate::error::Error;
 
-/// Deepest operand under a chain of operators, counted through parentheses and CASE. AND and OR do not count: long
-/// chains of them become balanced trees.
+/// The maximum depth of an operand below chained operators, including parentheses and CASE. Long AND and OR chains are
+/// exempt, because they become balanced trees.
 pub const EXPRESSION_DEPTH_MAX: usize = 256;
 
-/// UNION, EXCEPT and INTERSECT in one statement: they make a tree as deep as they are many.
+/// The maximum number of UNION, EXCEPT and INTERSECT operators in a statement. Each adds a level to the tree.
 pub const SET_OPERATIONS_MAX: usize = 256;
 
-/// Highest parameter number.
+/// The highest allowed parameter number.
 pub const PARAMETERS_MAX: usize = 65_535;
 
-/// `FROM ((SELECT` may begin a subquery or a join in parentheses: the parser tries both, so each level multiplies the
-/// work. This bounds the product.
+/// The limit on backtracking. `FROM ((SELECT` can start a subquery or a parenthesized join, and the parser tries both,
+/// so each level multiplies the work. This bounds the product.
 const ALTERNATIVES_MAX: u64 = 4_096;
 
-/// Tokens of a statement without white space and comments, with all forms of string in one form.
+/// The tokens of a statement, without whitespace and comments. All string syntaxes are normalized to one token type.
 pub(crate) struct Tokens {
     pub list: Vec<TokenWithSpan>,
-    /// Highest `$n`; 0 without parameters.
+    /// The highest `$n`, or 0 if there are no parameters.
     pub parameters: usize,
 }
 
@@ -59,7 +60,7 @@ fn join_vector_operator(next: &mut TokenWithSpan, previous: &mut TokenWithSpan) 
     joins
 }
 
-/// Lower case at the beginning, unless a keyword stands there.
+/// Lower-cases the first letter, unless the text starts with an upper-case keyword.
 pub(crate) fn lower_first(text: &str) -> String {
     let mut chars = text.chars();
     match chars.next() {
@@ -70,7 +71,7 @@ pub(crate) fn lower_first(text: &str) -> String {
     }
 }
 
-/// Brings strings into one form and refuses literals with another meaning elsewhere. Returns the parameter number.
+/// Normalizes a string token and rejects ambiguous literals. Returns the number of a parameter, or 0 for other tokens.
 fn unify(token: &mut TokenWithSpan) -> Result<usize, Error> {
     match &mut token.token {
         Token::EscapedStringLiteral(text) => {
@@ -80,7 +81,7 @@ fn unify(token: &mut TokenWithSpan) -> Result<usize, Error> {
             token.token = Token::SingleQuotedString(std::mem::take(&mut text.value));
         }
         Token::HexStringLiteral(digits) => {
-            // Both X'ff' and 0xff arrive here; the first is three characters longer than its digits.
+            // Both X'ff' and 0xff produce this token. The former is three characters longer than its digits.
             let width = token
                 .span
                 .end
@@ -88,12 +89,12 @@ fn unify(token: &mut TokenWithSpan) -> Result<usize, Error> {
                 .saturating_sub(token.span.start.column);
             if width != digits.chars().count() as u64 + 3 {
                 return Err(Error::UnsupportedClause {
-                    clause: "a number in hexadecimal".to_owned(),
-                    hint: Some("write X'…' for bytes, decimal digits for numbers"),
+                    clause: "a hexadecimal number".to_owned(),
+                    hint: Some("use X'…' for bytes and decimal digits for numbers"),
                 });
             }
         }
-        // Such a name could not be written out and read again.
+        // Such a name would not survive being formatted and parsed again.
         Token::Word(Word {
             value,
             quote_style: Some(_),
@@ -118,22 +119,22 @@ fn unify(token: &mut TokenWithSpan) -> Result<usize, Error> {
     Ok(0)
 }
 
-/// What one pair of brackets, or one CASE, contains.
+/// Depth counters for one pair of brackets or one CASE. An element is a list item or a part of the CASE.
 #[derive(Default)]
 struct Level {
     is_case: bool,
-    /// Operators since the last AND, OR or end of an element.
+    /// The number of operators since the last AND, OR or start of an element.
     operators: usize,
-    /// The most of these in the element.
+    /// The longest such chain in the current element.
     chain_max: usize,
     conjunctions: usize,
-    /// BETWEEN whose AND is still to come.
+    /// The number of BETWEEN operators whose AND has not been seen yet.
     betweens: usize,
-    /// Deepest bracket in the element.
+    /// The depth of the deepest nested bracket in the current element.
     child_max: usize,
-    /// Deepest of the elements that are over.
+    /// The depth of the deepest completed element.
     element_max: usize,
-    /// [`ALTERNATIVES_MAX`] outside of this bracket.
+    /// The backtracking product outside this bracket. See [`ALTERNATIVES_MAX`].
     alternatives: u64,
 }
 
@@ -145,7 +146,7 @@ impl Level {
 
     fn end_element(&mut self) {
         self.end_chain();
-        // A short chain of AND or OR is left-deep, a longer one balanced.
+        // A short AND or OR chain is left-deep, and a longer one is balanced.
         let conjunctions = self.conjunctions.min(crate::dialect::LEFT_DEEP_MAX + 16);
         self.element_max = self
             .element_max
@@ -159,6 +160,7 @@ impl Level {
     }
 }
 
+/// A single pass over the tokens that estimates the depth of the tree and the amount of backtracking.
 struct Shape<'a> {
     tokens: &'a [TokenWithSpan],
     levels: Vec<Level>,
@@ -257,7 +259,7 @@ impl Shape<'_> {
                 self.top().operators += 1;
                 self.top().betweens += 1;
             }
-            // A word that is an operand stands between operators, so these are the real ones.
+            // A column named `case` or `end` is next to an operator, which distinguishes it from the keyword.
             Keyword::CASE if !self.token(index + 1).is_none_or(is_operator) => self.open(true),
             Keyword::END if self.top().is_case && after_operand => self.close()?,
             Keyword::WHEN | Keyword::THEN | Keyword::ELSE
@@ -284,7 +286,7 @@ impl Shape<'_> {
                     });
                 }
             }
-            // Before an operand it nests, which is bounded elsewhere; after one an operator follows that counts.
+            // A prefix NOT is covered by the nesting limit. An infix NOT is followed by an operator that is counted.
             Keyword::NOT => {}
             _ if is_operator_word(keyword) => self.top().operators += 1,
             _ => {}

@@ -1,4 +1,4 @@
-//! The statements about topics: those that make and change them, and those of their consumers.
+//! Parses topic statements: DDL, and CONSUME, ACK, NACK and KEEP for consumers.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -17,16 +17,17 @@ use crate::statement::{IfExists, TableRef};
 use crate::token_reader::Input;
 
 pub const LIMIT_DEFAULT: usize = 100;
-/// Messages of one answer, and offsets of one statement.
+/// The maximum number of messages in one result, and of offsets in one statement.
 pub const LIMIT_MAX: usize = 10_000;
 pub const WAIT_SECONDS_MAX: u32 = 300;
-/// How long a worker has a message unless it says KEEP.
+/// The lease on a message, unless the consumer extends it with KEEP.
 pub const KEEP_SECONDS_DEFAULT: u32 = 60;
-/// Of KEEP and of the delay of NACK.
+/// The maximum lease of KEEP and the maximum delay of NACK.
 const HOLD_SECONDS_MAX: u32 = 3_600;
-/// The one writer evaluates a condition for every row.
+/// The maximum size of a source's condition, which the single writer thread evaluates for every row.
 const CONDITION_BYTES_MAX: usize = 4 << 10;
 
+/// A statement that manages or consumes a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TopicStatement {
     Create {
@@ -59,12 +60,13 @@ pub enum TopicStatement {
     },
 }
 
+/// The change that an ALTER TOPIC makes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AlterTopic {
     AddSource {
         table: TableRef,
         operation: Operation,
-        /// Text that [`bind_condition`] takes.
+        /// The SQL text of the WHERE clause, for [`bind_condition`].
         condition: Option<String>,
         payload: Payload,
     },
@@ -80,12 +82,12 @@ pub enum AlterTopic {
     },
 }
 
-/// What a consumer asks of a topic.
+/// The clauses of a CONSUME statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consume {
-    /// Without one, messages are only read.
+    /// The consumer group. Without one, messages are read but not leased.
     pub group: Option<GroupName>,
-    /// `None` is all of them.
+    /// The partition, or `None` for all partitions.
     pub partition: Option<u16>,
     pub start: Start,
     pub limit: usize,
@@ -98,11 +100,11 @@ pub struct Consume {
 pub struct ReportTarget {
     pub group: GroupName,
     pub partition: u16,
-    /// As CONSUME returned it with the messages.
+    /// The incarnation that CONSUME returned with the messages.
     pub incarnation: Option<Incarnation>,
 }
 
-/// What a worker says about messages that it has taken.
+/// A consumer's report on leased messages: acknowledge them, nack them or extend their lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
     Ack(Acknowledged),
@@ -116,17 +118,17 @@ pub enum Report {
     },
 }
 
-/// The condition of a source, for rows of this version of its table.
+/// Compiles a topic source's condition for this version of its table.
 pub fn bind_condition(condition: &str, table: &TableDef) -> Result<Predicate, Error> {
     Predicate::of_row_alone(&parse_expr(condition)?, table).map_err(|error| match error {
         Error::NotSimple(shown) => Error::invalid(format!(
-            "{shown} cannot be evaluated in the WHERE of a source"
+            "{shown} cannot be evaluated in the WHERE clause of a source"
         )),
         other => other,
     })
 }
 
-/// `None`, and nothing is read, if the statement is of another kind.
+/// Parses a topic statement. Returns `None` for any other statement, without consuming a token.
 pub(crate) fn statement(input: &mut Input<'_>) -> Result<Option<TopicStatement>, Error> {
     Ok(Some(if input.eat("CREATE TOPIC") {
         create(input)?
@@ -217,7 +219,7 @@ fn condition(input: &mut Input<'_>) -> Result<String, Error> {
     let text = canonical(&expr);
     if text.len() > CONDITION_BYTES_MAX {
         return Err(Error::TooMany {
-            what: "bytes in the WHERE of a source",
+            what: "bytes in the WHERE clause of a source",
             max: CONDITION_BYTES_MAX,
         });
     }
@@ -253,7 +255,7 @@ fn start(input: &mut Input<'_>) -> Result<Start, Error> {
     }
 }
 
-/// What ACK, NACK and KEEP begin with, and then the rest.
+/// Parses the clauses that ACK, NACK and KEEP share, and then calls `rest`.
 fn reported(
     input: &mut Input<'_>,
     rest: fn(&mut Input<'_>) -> Result<Report, Error>,
@@ -296,7 +298,7 @@ fn keep(input: &mut Input<'_>) -> Result<Report, Error> {
     })
 }
 
-/// In rising order, each once.
+/// Parses `OFFSETS (…)`, sorted and deduplicated.
 fn offsets(input: &mut Input<'_>) -> Result<Vec<u64>, Error> {
     input.expect("OFFSETS")?;
     input.expect_token(&Token::LParen)?;
@@ -330,7 +332,7 @@ fn partition(input: &mut Input<'_>) -> Result<Option<u16>, Error> {
     clause(input, "PARTITION", 0..=TopicDef::PARTITIONS_MAX - 1)
 }
 
-/// `word n`, if that word comes next.
+/// Parses `word n`, if that keyword comes next.
 fn clause<N: Whole>(
     input: &mut Input<'_>,
     word: &str,
@@ -351,13 +353,13 @@ fn number<N: Whole>(
     };
     let Some(number) = number.filter(|number| allowed.contains(number)) else {
         let (low, high) = allowed.into_inner();
-        return Err(input.expected(&format!("a whole number from {low} to {high} for {what}")));
+        return Err(input.expected(&format!("an integer from {low} to {high} for {what}")));
     };
     input.parser.advance_token();
     Ok(number)
 }
 
-/// The types of the numbers in these statements.
+/// The integer types that these statements parse.
 trait Whole: std::str::FromStr + std::fmt::Display + PartialOrd {}
 
 impl<N: std::str::FromStr + std::fmt::Display + PartialOrd> Whole for N {}

@@ -1,11 +1,11 @@
-//! Column types as SQL writes them.
+//! Maps SQL type names to column types.
 
 use kalam_link_core::{DataType, Decimal};
 use sqlparser::ast::{CharacterLength, DataType as Written, ExactNumberInfo, TimezoneInfo};
 
 use crate::error::Error;
 
-/// A type and, for VARCHAR(n) and CHAR(n), the longest text.
+/// A data type, with the maximum length of VARCHAR(n) and CHAR(n).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ColumnType {
     pub data_type: DataType,
@@ -21,14 +21,14 @@ impl From<DataType> for ColumnType {
     }
 }
 
-/// Digits of a DECIMAL without precision.
+/// The precision and scale of a DECIMAL that declares neither.
 const DECIMAL_PRECISION_DEFAULT: u8 = Decimal::PRECISION_MAX;
 const DECIMAL_SCALE_DEFAULT: u8 = 10;
 
-const HINT: &str = "types are BOOLEAN, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
+const HINT: &str = "the supported types are BOOLEAN, SMALLINT, INT, BIGINT, FLOAT, DOUBLE, DECIMAL(p,s), TEXT, VARCHAR(n), CHAR(n), \
                     TIMESTAMP, DATETIME, DATE, TIME, JSON, BYTES, UUID, EMBEDDING(n)";
 
-/// What `written` means as the type of a column, a cast or a literal.
+/// Resolves the type of a column, a cast or a typed literal.
 pub(crate) fn column_type(written: &Written) -> Result<ColumnType, Error> {
     let data_type = match written {
         Written::Boolean | Written::Bool => DataType::Boolean,
@@ -81,7 +81,7 @@ pub(crate) fn column_type(written: &Written) -> Result<ColumnType, Error> {
     Ok(data_type.into())
 }
 
-/// The type of a cast, where a longest text has no meaning.
+/// Resolves the target type of a cast, ignoring any length limit.
 pub fn cast_type(written: &Written) -> Result<DataType, Error> {
     Ok(column_type(written)?.data_type)
 }

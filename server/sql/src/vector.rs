@@ -26,7 +26,7 @@ pub enum VectorMetric {
 }
 
 impl VectorMetric {
-    /// The metric of a function, by its lower-case name.
+    /// Returns the metric of the function with this lower-case name.
     #[must_use]
     pub fn of_function(name: &str) -> Option<Self> {
         match name {
@@ -37,7 +37,7 @@ impl VectorMetric {
         }
     }
 
-    /// The metric of an operator whose operands are vectors.
+    /// Returns the metric of an operator whose operands are vectors.
     #[must_use]
     pub fn of_operator(operator: &BinaryOperator) -> Option<Self> {
         match operator {
@@ -48,7 +48,8 @@ impl VectorMetric {
         }
     }
 
-    /// `None` for the cosine distance of a zero vector, which has no direction. The vectors have the same length.
+    /// Computes the metric for two vectors of the same length. Returns `None` for the cosine distance of a zero vector,
+    /// which has no direction.
     pub(crate) fn between(self, a: &[f32], b: &[f32]) -> Option<f64> {
         let sum = |term: fn(f64, f64) -> f64| {
             let pairs = a.iter().zip(b);

@@ -16,7 +16,7 @@ fn decimal(text: &str) -> V {
     V::Decimal(text.parse().unwrap())
 }
 
-/// Compares by type too, and tells -0 from 0.
+/// Asserts the result of each coercion. The comparison includes the type and distinguishes -0 from 0.
 fn taken(data_type: D, cases: &[(V, V)]) {
     for (given, expected) in cases {
         let value = coerce(given.clone(), &column("c", data_type));
@@ -364,7 +364,7 @@ fn errors_name_the_column() {
     let error = coerce(V::Boolean(true), &column("count", D::Int)).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "column 'count': a value of type BOOLEAN does not go into INT"
+        "column 'count': a value of type BOOLEAN cannot be assigned to INT"
     );
     let error = coerce(text("x"), &column("data", D::Bytes)).unwrap_err();
     assert!(error.hint().is_some());

@@ -1,64 +1,64 @@
-//! Dates and times as ISO 8601 text, down to the microsecond.
+//! Parses ISO 8601 dates and times with microsecond precision.
 
-/// Days between 0001-01-01 and 1970-01-01, the first being day 1.
+/// The day number of 1970-01-01, where 0001-01-01 is day 1.
 pub(crate) const EPOCH_DAYS_FROM_CE: i32 = 719_163;
 
 pub(crate) const SECOND_MICROS: i64 = 1_000_000;
 pub(crate) const DAY_MICROS: i64 = 86_400 * SECOND_MICROS;
 
-/// Digits of a second that a time keeps.
+/// The number of fractional second digits that are stored.
 const FRACTION_DIGITS: usize = 6;
 
-/// A time of day.
+/// A parsed time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeOfDay {
-    /// Since midnight.
+    /// Microseconds since midnight.
     pub micros: i64,
     pub form: Form,
 }
 
-/// A date with a time of day.
+/// A parsed date and time, with an optional UTC offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DateTime {
-    /// Since 1970, by the clock of its own zone.
+    /// Microseconds since 1970 in local time, before the offset is applied.
     pub local_micros: i64,
-    /// East of UTC, if a zone is written.
+    /// The offset east of UTC, if the string has one.
     pub offset_seconds: Option<i32>,
     pub form: Form,
 }
 
-/// What is special about how a time is written.
+/// The precision with which a time was written. Casts and assignments accept different precisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     Plain,
-    /// Ends with the minutes.
+    /// Hours and minutes only.
     NoSeconds,
-    /// Has digits other than zero below the microsecond, which `micros` does not hold.
+    /// Non-zero digits below one microsecond, which `micros` drops.
     Finer,
 }
 
 impl DateTime {
-    /// Since 1970, UTC; a time without zone is UTC.
+    /// Returns microseconds since the Unix epoch. A time without an offset is treated as UTC.
     pub(crate) fn utc_micros(self) -> i64 {
         self.local_micros - i64::from(self.offset_seconds.unwrap_or(0)) * SECOND_MICROS
     }
 }
 
-/// `YYYY-MM-DD`, as days since 1970.
+/// Parses `YYYY-MM-DD` into days since the Unix epoch.
 pub(crate) fn parse_date(text: &str) -> Option<i32> {
     let mut scanner = Scanner(text.as_bytes());
     let days = scanner.date()?;
     scanner.at_end().then_some(days)
 }
 
-/// `HH:MM[:SS[.fraction]]`.
+/// Parses `HH:MM[:SS[.fraction]]`.
 pub(crate) fn parse_time(text: &str) -> Option<TimeOfDay> {
     let mut scanner = Scanner(text.as_bytes());
     let time = scanner.time()?;
     scanner.at_end().then_some(time)
 }
 
-/// A date, and after `T` or a space a time, and after it `Z` or an offset such as `+02:00`.
+/// Parses a date, optionally followed by `T` or a space and a time, and then by `Z` or an offset such as `+02:00`.
 pub(crate) fn parse_date_time(text: &str) -> Option<DateTime> {
     let mut scanner = Scanner(text.as_bytes());
     let midnight = i64::from(scanner.date()?) * DAY_MICROS;
@@ -83,6 +83,7 @@ pub(crate) fn parse_date_time(text: &str) -> Option<DateTime> {
     })
 }
 
+/// A cursor over the unparsed bytes.
 struct Scanner<'a>(&'a [u8]);
 
 impl Scanner<'_> {
@@ -98,7 +99,7 @@ impl Scanner<'_> {
         })
     }
 
-    /// Exactly `count` digits.
+    /// Parses exactly `count` digits.
     fn number(&mut self, count: usize) -> Option<u32> {
         let (digits, rest) = self.0.split_at_checked(count)?;
         let number = digits.iter().try_fold(0_u32, |number, digit| {
@@ -168,7 +169,7 @@ impl Scanner<'_> {
         Some((micros, form))
     }
 
-    /// `Z`, `+HH:MM`, `+HHMM` or `+HH`, perhaps after a space.
+    /// Parses `Z`, or `+HH:MM`, `+HHMM` or `+HH` after an optional space.
     fn offset(&mut self) -> Option<i32> {
         if self.one_of(b"Zz").is_some() {
             return Some(0);

@@ -1,4 +1,5 @@
-//! `+ - * / %` and negation. Overflow and division by zero are errors for integers and decimals; floats follow IEEE 754.
+//! Evaluates `+ - * / %` and negation. Overflow and division by zero are errors for integers and decimals. Floats
+//! follow IEEE 754.
 
 use kalam_link_core::{DataType, Decimal, Value};
 
@@ -8,7 +9,8 @@ use crate::decimals::{self, Digits};
 use crate::error::Error;
 use crate::expr::{Arithmetic, Ty};
 
-/// `types` are those of the two expressions, on which the digits of a decimal result depend.
+/// Computes `left operator right`. `types` are the operands' static types, which determine the scale of a decimal
+/// result.
 pub(crate) fn apply(
     operator: Arithmetic,
     left: &Value,
@@ -88,7 +90,7 @@ pub(crate) fn absolute(value: &Value) -> Result<Value, Error> {
     })
 }
 
-/// The smallest value divided by -1 overflows in its own width: narrower results are checked by the caller.
+/// Computes in 64 bits. The caller checks that the result fits a narrower type, which catches `MIN / -1` too.
 fn integers(operator: Arithmetic, a: i64, b: i64) -> Result<i64, Error> {
     if b == 0 && matches!(operator, Arithmetic::Divide | Arithmetic::Remainder) {
         return Err(Error::DivisionByZero);
@@ -123,7 +125,7 @@ fn singles(operator: Arithmetic, a: f32, b: f32) -> f32 {
     }
 }
 
-/// What depends on a parameter has the digits of its value.
+/// Returns the operand's static decimal type, or the type of its value if the static type depends on a parameter.
 fn digits(number: Decimal, ty: Ty) -> Digits {
     ty.known()
         .and_then(Digits::of_type)

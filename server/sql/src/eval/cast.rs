@@ -1,4 +1,4 @@
-//! CAST between types, with the results that the planner gives.
+//! Evaluates CAST with the same results as the planner.
 
 use std::borrow::Cow;
 
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::expr::OnFailure;
 use crate::expr::types::{is_numeric, is_text};
 
-/// Whether there is a cast between the types whose result is certain to be DataFusion's.
+/// Returns whether this module implements the cast, which it does only if the result is certain to match DataFusion's.
 pub(crate) fn is_castable(from: DataType, to: DataType) -> bool {
     use DataType as D;
     let decimal = matches!(from, D::Decimal { .. }) || matches!(to, D::Decimal { .. });
@@ -41,7 +41,7 @@ pub(crate) fn is_castable(from: DataType, to: DataType) -> bool {
     }
 }
 
-/// Whether `text` is no plain ISO 8601 form of a time of type `target`.
+/// Returns whether `target` is a date or time type and `text` is not in its standard ISO 8601 form.
 pub(crate) fn is_foreign_time(text: &str, target: DataType) -> bool {
     match target {
         DataType::Date => parse_date(text).is_none(),
@@ -164,7 +164,7 @@ fn to_integer(value: &Value, target: DataType) -> Result<i64, Error> {
     }
 }
 
-/// Halves go to the even number, as in PostgreSQL; `None` beyond BIGINT.
+/// Rounds to the nearest integer with ties to even, as PostgreSQL does. Returns `None` outside the BIGINT range.
 #[expect(clippy::cast_possible_truncation, reason = "the range was checked")]
 fn nearest(number: f64) -> Option<i64> {
     const BOUND: f64 = 9_223_372_036_854_775_808.0;
@@ -268,7 +268,7 @@ fn to_time(value: &Value) -> Result<i64, Error> {
     }
 }
 
-/// The text form of a value that is not NULL.
+/// Formats a non-NULL value as text.
 pub(crate) fn to_text(value: &Value) -> Result<String, Error> {
     Ok(match value {
         Value::Boolean(flag) => flag.to_string(),
@@ -294,15 +294,15 @@ pub(crate) fn to_text(value: &Value) -> Result<String, Error> {
         Value::Time(micros) => time_text(*micros)?,
         Value::Uuid(uuid) => UuidText(uuid).to_string(),
         Value::Bytes(bytes) => String::from_utf8(bytes.clone()).map_err(|_| Error::Type {
-            message: "the bytes are not text in UTF-8".to_owned(),
+            message: "the bytes are not valid UTF-8".to_owned(),
         })?,
         Value::Null | Value::Embedding(_) => {
-            return Err(wrong_type("a value with a text form", value));
+            return Err(wrong_type("a value that can be cast to TEXT", value));
         }
     })
 }
 
-/// A TIMESTAMP that is joined to text, as PostgreSQL writes it: `2026-01-31 12:30:00.25`.
+/// Formats a TIMESTAMP for string concatenation as PostgreSQL does: `2026-01-31 12:30:00.25`.
 pub fn timestamp_in_text(micros: i64) -> Result<String, Error> {
     let mut text = instant(micros, DataType::Timestamp)?.to_string();
     if text.contains('.') {
@@ -311,7 +311,8 @@ pub fn timestamp_in_text(micros: i64) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Plain digits inside `plain`, else with an exponent; always with a sign that it is no integer.
+/// Formats a float in fixed notation if its magnitude is within `plain`, and in scientific notation otherwise. A finite
+/// result always has a decimal point or an exponent.
 fn float_text(
     number: f64,
     exact: &(impl std::fmt::Display + std::fmt::LowerExp),
@@ -335,7 +336,7 @@ fn instant(micros: i64, data_type: DataType) -> Result<NaiveDateTime, Error> {
         .ok_or(Error::OutOfRange { data_type })
 }
 
-/// The day in the calendar; `None` beyond ±262,143 years.
+/// Converts days since the Unix epoch to a date. Returns `None` beyond ±262,143 years.
 pub(crate) fn date_of(days: i32) -> Option<NaiveDate> {
     NaiveDate::from_num_days_from_ce_opt(days.checked_add(EPOCH_DAYS_FROM_CE)?)
 }
@@ -352,7 +353,7 @@ fn time_text(micros: i64) -> Result<String, Error> {
     Ok(format!("{time:?}"))
 }
 
-/// A float as the shortest decimal digits that mean it.
+/// Converts a float to the shortest decimal that round-trips to it.
 pub(crate) fn decimal_of_float(
     number: &impl std::fmt::LowerExp,
     target: DataType,

@@ -1,4 +1,4 @@
-//! Order of two values of any types, as DataFusion compares them after coercion.
+//! Compares values of any two types as DataFusion does after type coercion.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -15,7 +15,7 @@ use crate::expr::types::comparison_type;
 
 const DAY_MICROS: i128 = 86_400_000_000;
 
-/// `None` if either is NULL.
+/// Compares two values. Returns `None` if either is NULL.
 pub(crate) fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, Error> {
     if left.is_null() || right.is_null() {
         return Ok(None);
@@ -35,14 +35,14 @@ pub(crate) fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, E
         .ok_or_else(not_comparable)
 }
 
-/// Pairs that need no conversion, or one that costs nothing.
+/// Compares values that need no conversion, or only a trivial one. Returns `None` for other pairs.
 fn compare_directly(left: &Value, right: &Value) -> Option<Ordering> {
     use Value as V;
     if let (Some(a), Some(b)) = (integer(left), integer(right)) {
         return Some(a.cmp(&b));
     }
     match (left, right) {
-        // Embeddings are equal or not, but have no order in SQL.
+        // Embeddings have no ordering in SQL.
         (V::Embedding(_), _) | (_, V::Embedding(_)) => None,
         (V::Text(a) | V::Json(a), V::Text(b) | V::Json(b)) => Some(a.as_str().cmp(b.as_str())),
         (V::Uuid(uuid), V::Text(text) | V::Json(text)) => {
@@ -75,7 +75,7 @@ fn integer(value: &Value) -> Option<i64> {
     }
 }
 
-/// As DOUBLE, for integers and floats.
+/// Converts an integer or a float to DOUBLE.
 #[expect(
     clippy::cast_precision_loss,
     reason = "DataFusion compares a BIGINT with a DOUBLE as DOUBLE"
@@ -88,7 +88,7 @@ fn double(value: &Value) -> Option<f64> {
     }
 }
 
-/// As FLOAT, for integers and FLOAT.
+/// Converts an integer or a FLOAT to FLOAT.
 #[expect(
     clippy::cast_precision_loss,
     reason = "DataFusion compares a BIGINT with a FLOAT as FLOAT"
@@ -100,7 +100,7 @@ fn float(value: &Value) -> Option<f32> {
     }
 }
 
-/// A date or point in time as microseconds.
+/// Converts a date or timestamp to microseconds since the Unix epoch.
 fn micros(value: &Value) -> Option<i128> {
     match value {
         Value::Timestamp(micros) | Value::DateTime(micros) => Some(i128::from(*micros)),
@@ -109,7 +109,7 @@ fn micros(value: &Value) -> Option<i128> {
     }
 }
 
-/// The 36 characters of a UUID without an allocation.
+/// Formats a UUID without allocating.
 fn uuid_text(uuid: &[u8; 16]) -> [u8; 36] {
     use std::io::Write as _;
     let mut text = [0_u8; 36];

@@ -1,4 +1,5 @@
-//! LIKE without a regular expression: what stands between two `%` is searched for from left to right, in linear time.
+//! Evaluates LIKE without a regular expression. The pattern is split at each `%`, and its parts are searched for from
+//! left to right, in linear time.
 
 use std::borrow::Cow;
 
@@ -6,10 +7,10 @@ use super::scan_budget::Effort;
 use crate::error::Error;
 use crate::expr::Letters;
 
-/// A character that is compared alone takes as long as so many bytes that are gone through together.
+/// The cost of comparing a single character, expressed in bytes of a bulk substring search.
 const BYTES_PER_COMPARISON: usize = 4;
 
-/// Whether `text` matches `pattern`. An escape character at the end of the pattern stands for itself.
+/// Returns whether `text` matches `pattern`. A trailing escape character matches itself.
 pub(crate) fn matches(
     text: &str,
     pattern: &str,
@@ -40,16 +41,16 @@ pub(crate) fn matches(
     }
 }
 
-/// What stands between two `%`: texts, each after a number of characters that may be any.
+/// The part of a pattern between two `%`: a sequence of literals, each preceded by a number of `_` wildcards.
 struct Run {
     parts: Vec<(usize, String)>,
-    /// Of all texts.
+    /// The total length of the literals.
     bytes: usize,
     characters: usize,
 }
 
 impl Run {
-    /// Reads up to the next `%`; gives what follows it, if there is one.
+    /// Parses up to the next `%`. Also returns the pattern after that `%`, if there is one.
     fn read(pattern: &str, escape: char, letters: Letters) -> (Self, Option<&str>) {
         let mut run = Self {
             parts: Vec::new(),
@@ -94,7 +95,7 @@ impl Run {
         self.parts.push((skipped, text));
     }
 
-    /// What follows the run at the start of `text`.
+    /// Matches this part at the start of `text` and returns the remaining text.
     fn after_start<'t>(&self, text: &'t str) -> Option<&'t str> {
         follow(&self.parts, text)
     }
@@ -107,8 +108,8 @@ impl Run {
         start.is_some_and(|(start, _)| self.after_start(&text[start..]).is_some())
     }
 
-    /// What follows the first place where the run occurs. Linear unless it has `_` inside: then each place where it begins
-    /// like the text is tried, and costs effort.
+    /// Finds the first match of this part and returns the text after it. The search is linear unless the part contains
+    /// `_`. In that case every occurrence of the first literal is tried and charged to the budget.
     fn find<'t>(&self, text: &'t str, effort: &Effort) -> Result<Option<&'t str>, Error> {
         let Some(((skipped, first), others)) = self.parts.split_first() else {
             return Ok(Some(text));
@@ -127,14 +128,14 @@ impl Run {
     }
 }
 
-/// What follows the parts at the start of `text`.
+/// Matches `parts` at the start of `text` and returns the remaining text.
 fn follow<'t>(parts: &[(usize, String)], text: &'t str) -> Option<&'t str> {
     parts.iter().try_fold(text, |text, (skipped, literal)| {
         skip(text, *skipped)?.strip_prefix(literal.as_str())
     })
 }
 
-/// `text` without its first characters; `None` if it has fewer.
+/// Skips `characters` characters. Returns `None` if `text` is too short.
 fn skip(text: &str, characters: usize) -> Option<&str> {
     let mut left = text.chars();
     for _ in 0..characters {
@@ -143,9 +144,9 @@ fn skip(text: &str, characters: usize) -> Option<&str> {
     Some(left.as_str())
 }
 
-/// Unicode's simple case folding, as regular expressions use it.
+/// Applies Unicode simple case folding, as regular expressions do.
 fn fold(character: char) -> char {
-    // Upper-cases to `I`, but folds to itself.
+    // This letter upper-cases to `I`, but folds to itself.
     const DOTLESS_I: char = 'ı';
     if character == DOTLESS_I {
         return character;

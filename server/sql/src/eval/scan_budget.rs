@@ -1,5 +1,7 @@
-//! A bound on the text that one evaluation goes through. Rows by key and the filters of live queries are judged on threads
-//! that everybody shares: a statement of a kilobyte that compares a long text a hundred times must not keep them.
+//! Limits the amount of text that one evaluation may scan.
+//!
+//! Primary key lookups and live query filters run on shared threads. Without a limit, a short statement that compares a
+//! long string a hundred times could block them.
 
 use std::cell::Cell;
 
@@ -7,19 +9,19 @@ use kalam_link_core::Value;
 
 use crate::error::Error;
 
-/// Bytes of text that may still be gone through.
+/// The number of bytes of text that an evaluation may still scan.
 #[derive(Debug)]
 pub struct Effort(Cell<usize>);
 
 impl Effort {
-    /// For what has to be evaluated here, since no planner can take over: a fraction of a second.
+    /// The budget for evaluations that cannot fall back to the planner. It lasts a fraction of a second.
     pub const LARGE: usize = 256 << 20;
 
-    /// For a constant of a statement.
+    /// The budget for the constants of a statement.
     pub const TINY: usize = 4 << 20;
 
-    /// For what a planner evaluates on its own threads if it is more, and for each row that a live query judges: some
-    /// milliseconds.
+    /// The budget for evaluations that fall back to the planner's own threads when it runs out, and for each row that a
+    /// live query filters. It lasts a few milliseconds.
     pub const SMALL: usize = 32 << 20;
 
     #[must_use]
@@ -33,7 +35,7 @@ impl Effort {
         Ok(())
     }
 
-    /// A value is about to be gone through.
+    /// Charges the budget for scanning `value`.
     pub(super) fn read(&self, value: &Value) -> Result<(), Error> {
         match value {
             Value::Text(text) | Value::Json(text) => self.spend(text.len()),

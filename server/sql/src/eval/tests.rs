@@ -5,7 +5,7 @@ use super::*;
 use crate::expr::{ColumnScope, OnFailure, compile};
 use crate::testing::{column, row, table, with_context};
 
-/// By definition: `%` takes any number of characters.
+/// A reference implementation of LIKE, in which `%` tries every number of characters.
 fn naive_like(text: &[char], pattern: &[char], escape: char) -> bool {
     match pattern.split_first() {
         None => text.is_empty(),
@@ -102,7 +102,7 @@ fn any_type() -> impl Strategy<Value = D> {
     ]
 }
 
-/// Text of an expression over the columns of the test table.
+/// Generates the SQL text of an expression over the columns of the test table.
 fn any_expression() -> impl Strategy<Value = String> {
     let leaf = prop_oneof![
         proptest::sample::select(vec![
@@ -219,7 +219,7 @@ fn any_param() -> impl Strategy<Value = serde_json::Value> {
     ]
 }
 
-/// Whether a value can be what an expression of that type gives.
+/// Returns whether an expression of type `data_type` may evaluate to `value`.
 fn belongs(value: &V, data_type: D) -> bool {
     match (value.data_type(), data_type) {
         (None, _) => true,

@@ -1,6 +1,7 @@
-//! Puts the values of one statement into a compiled expression: parameters and CURRENT_USER() become constants, and the
-//! types that depended on them are settled by the rules by which they were compiled. What remains depends on the row
-//! alone.
+//! Binds a compiled expression to one execution of a statement.
+//!
+//! Parameters and CURRENT_USER() become constants, and the types that depended on them are resolved by the same rules
+//! as in compilation. The bound expression depends only on the row.
 
 use kalam_link_core::{UserId, Value};
 use kalam_model::Timestamp;
@@ -18,19 +19,19 @@ use crate::eval::scan_budget::Effort;
 use crate::functions::{Function, date_of};
 use crate::params;
 
-/// What the expression is settled with.
+/// The values that an expression is bound to.
 #[derive(Clone, Copy)]
 pub(crate) struct Settle<'a> {
     pub params: &'a [Json],
     pub user: &'a UserId,
-    /// `None` for a live query, which outlasts every moment.
+    /// The statement's time. `None` for a live query, which has no single point in time.
     pub now: Option<Timestamp>,
-    /// The whole expression as written, for messages.
+    /// The original expression, for error messages.
     pub ast: &'a ast::Expr,
 }
 
 impl Settle<'_> {
-    /// A function whose value changes from call to call, or with a time that is not given, is refused by name.
+    /// Binds an expression. Rejects volatile functions, and time functions if `now` is `None`.
     pub(crate) fn expr(&self, typed: Typed) -> Result<Typed, Error> {
         let Typed { node, ty } = typed;
         let (node, ty) = match node {
@@ -86,7 +87,7 @@ impl Settle<'_> {
         Ok(fold(Typed { node, ty }))
     }
 
-    /// A parameter counts as a string literal, even if it was sent as an object or array.
+    /// Binds an operand of `||`. A parameter is treated as a string literal, even if it was sent as an object or array.
     fn concat_operand(&self, operand: Typed) -> Result<Typed, Error> {
         let is_parameter = matches!(operand.node, Node::Parameter { .. });
         let settled = self.expr(operand)?;
@@ -96,7 +97,7 @@ impl Settle<'_> {
         })
     }
 
-    /// A boolean expression.
+    /// Binds a boolean operator.
     fn test(&self, node: Node) -> Result<Node, Error> {
         Ok(match node {
             Node::Compare { operator, operands } => Node::Compare {
@@ -227,14 +228,14 @@ impl Settle<'_> {
         ]))
     }
 
-    /// A filter. What fails whatever the row is refused, not found out by the first row.
+    /// Binds a filter. An error that does not depend on the row is reported now instead of on the first row.
     pub(crate) fn filter(&self, root: Typed) -> Result<Typed, Error> {
         let root = self.condition(root)?;
         check_constants(&root)?;
         Ok(root)
     }
 
-    /// The same for a value.
+    /// Binds a value expression, with the same early error check as [`filter`](Self::filter).
     pub(crate) fn value(&self, root: Typed) -> Result<Typed, Error> {
         let root = self.expr(root)?;
         check_constants(&root)?;
@@ -263,14 +264,15 @@ impl Settle<'_> {
     }
 }
 
-/// Constants that were not folded are those that fail.
+/// Evaluates the remaining constant subexpressions to report their errors. Constant folding has removed all that
+/// succeed.
 fn check_constants(typed: &Typed) -> Result<(), Error> {
     if depends_on_constants_alone(typed) {
         let effort = Effort::new(Effort::SMALL);
         let context = Context::without_statement(&effort);
         return typed.eval(&RowValues::NONE, context).map(|_| ());
     }
-    // Which branch is taken is for the row to say.
+    // A failing CASE branch is an error only for rows that take it.
     if matches!(typed.node, Node::Case { .. }) {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Syntax tree to [`Expr`]: resolves names, checks types, folds constants.
+//! Compiles an AST into an [`Expr`]: resolves names, checks types and folds constants.
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::TableDef;
@@ -17,13 +17,13 @@ use crate::eval::scan_budget::Effort;
 use crate::functions::{self, Function};
 use crate::vector::VectorMetric;
 
-/// Deeper expressions go to the planner, which grows its stack.
+/// The maximum expression depth. Deeper expressions go to the planner, which grows its stack as needed.
 const DEPTH_MAX: usize = 96;
 
-/// Name of the row that ON CONFLICT found in the way.
+/// The qualifier for the row that ON CONFLICT prevented from being inserted.
 const EXCLUDED: &str = "excluded";
 
-/// Name of the column that every table has.
+/// The name of the sequence number column, which every table has.
 pub(crate) const SEQ: &str = "_seq";
 
 const SEQ_COLUMN: Typed = Typed {
@@ -56,7 +56,7 @@ pub(super) fn compile(ast: &ast::Expr, scope: &ColumnScope<'_>) -> Result<Expr, 
     })
 }
 
-/// The number that is the whole expression, if it is one.
+/// Returns the digits and sign, if the whole expression is a numeric literal.
 pub(super) fn lone_number(ast: &ast::Expr) -> Option<(&str, Sign)> {
     match ast {
         ast::Expr::Nested(inner) => lone_number(inner),
@@ -83,7 +83,7 @@ pub(crate) fn not_simple(ast: &ast::Expr) -> Error {
     Error::NotSimple(shorten(ast))
 }
 
-/// The beginning of an expression, for messages.
+/// Formats an expression for an error message, truncating it if it is long.
 pub(crate) fn shorten(ast: &ast::Expr) -> String {
     const SHOWN_CHARS_MAX: usize = 80;
     let text = ast.to_string();
@@ -107,6 +107,7 @@ fn boolean(node: Node) -> Typed {
     }
 }
 
+/// The state of compiling one expression.
 pub(super) struct Compiler<'a> {
     scope: &'a ColumnScope<'a>,
     pub(super) uses: Uses,
@@ -205,7 +206,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// `IS …`, which is never NULL.
+    /// Compiles the `IS …` tests, which never return NULL.
     fn test(&mut self, ast: &ast::Expr) -> Result<Typed, Error> {
         use ast::Expr as E;
         match ast {
@@ -380,7 +381,7 @@ impl Compiler<'_> {
         })
     }
 
-    /// A chain of AND or OR is one node, however the parser nests it.
+    /// Compiles a chain of AND or OR into a single node, however the parser nested it.
     fn junction(&mut self, op: &BinaryOperator, ast: &ast::Expr) -> Result<Typed, Error> {
         let mut pending = vec![ast];
         let mut operands = Vec::new();
@@ -507,7 +508,7 @@ impl Compiler<'_> {
                 let mut characters = text.chars();
                 match (characters.next(), characters.next()) {
                     (Some(character), None) => character,
-                    _ => return Err(Error::invalid("ESCAPE takes one character")),
+                    _ => return Err(Error::invalid("ESCAPE must be a single character")),
                 }
             }
             Some(_) => return Err(not_simple(ast)),
@@ -626,7 +627,8 @@ impl Compiler<'_> {
     }
 }
 
-/// Whether `qualifier` (nothing, a table or alias, or namespace and table) means the table in scope.
+/// Returns whether `qualifier` refers to `table`. It may be empty, a table name or alias, or a namespace and table
+/// name.
 pub(crate) fn qualifies(qualifier: &[String], table: &TableDef, alias: Option<&str>) -> bool {
     match (qualifier, alias) {
         ([], _) => true,
@@ -639,7 +641,7 @@ pub(crate) fn qualifies(qualifier: &[String], table: &TableDef, alias: Option<&s
     }
 }
 
-/// `None` unless the name means one column.
+/// Resolves a column of a join. Returns `None` if the name is unknown or ambiguous.
 fn joined_column(
     tables: &[(&TableDef, Option<&str>)],
     qualifier: &[String],
@@ -692,7 +694,7 @@ pub(super) fn cast_to(
     {
         return Err(not_simple(ast));
     }
-    // DataFusion reads more forms of times, and nanoseconds: a constant that is not the plain form is its business.
+    // DataFusion accepts more time formats and nanosecond precision, so leave non-standard constants to it.
     if let Node::Constant(Value::Text(text)) = &input.node
         && crate::eval::cast::is_foreign_time(text, target)
     {
@@ -709,13 +711,14 @@ pub(super) fn cast_to(
     }))
 }
 
-/// The type that CAST names, unless it limits the length.
+/// Returns the target type of a CAST, or `None` if it is unsupported or has a length limit.
 fn cast_target(data_type: &ast::DataType) -> Option<DataType> {
     let written = crate::types::column_type(data_type).ok()?;
     written.max_chars.is_none().then_some(written.data_type)
 }
 
-/// Evaluates a node whose parts are all constants. One that fails stays: it fails for the row that reaches it.
+/// Folds a node whose children are all constants. A node that fails is left unchanged, so that it fails only for rows
+/// that evaluate it.
 pub(super) fn fold(typed: Typed) -> Typed {
     if let Node::Is { input, truth: None } = &typed.node
         && is_never_null(input)
@@ -738,7 +741,7 @@ pub(super) fn fold(typed: Typed) -> Typed {
     }
 }
 
-/// Whether it answers TRUE or FALSE for every row, so that IS UNKNOWN need not look at the row.
+/// Returns whether `condition` is never NULL, which lets IS UNKNOWN fold to false.
 fn is_never_null(condition: &Typed) -> bool {
     match &condition.node {
         Node::IsNull(_) | Node::Is { .. } => true,
@@ -747,9 +750,9 @@ fn is_never_null(condition: &Typed) -> bool {
     }
 }
 
-/// Whether all parts of a node are constants, and its value is settled by them.
+/// Returns whether a node can be folded, because its value is determined by children that are all constants.
 pub(super) fn depends_on_constants_alone(typed: &Typed) -> bool {
-    // Branches are for the row to choose; functions are cheap or volatile.
+    // CASE must evaluate its branches lazily, and function calls are either cheap or volatile.
     if matches!(typed.node, Node::Case { .. } | Node::Call { .. }) {
         return false;
     }

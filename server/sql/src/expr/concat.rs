@@ -1,4 +1,4 @@
-//! `||` without the planner: merges JSON, and joins everything else as text.
+//! Compiles `||`, which merges JSON documents and concatenates everything else as text.
 
 use kalam_link_core::{DataType, Value};
 use sqlparser::ast;
@@ -41,7 +41,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The node for compiled operands. Its type is unknown until the parameters that decide it have values.
+/// Builds the node for two compiled operands. If its type depends on parameters, it stays unknown until they are bound.
 pub(super) fn concatenation(operands: [Typed; 2], ast: &ast::Expr) -> Result<Typed, Error> {
     let types = [operands[0].ty, operands[1].ty];
     let one_is_text = types.iter().any(|ty| ty.may_be_text());
@@ -70,8 +70,8 @@ fn may_be_json(operand: &Typed) -> bool {
     }
 }
 
-/// The two documents to merge, if these values of `operands` are JSON. One must have that type; the other may be a literal or
-/// parameter that holds an object or array.
+/// Returns the two documents to merge, if `values` are JSON. One operand must have the JSON type. The other may be a
+/// literal or parameter that contains an object or array.
 pub(crate) fn json_operands<'v>(
     operands: &[Typed; 2],
     values: [&'v Value; 2],

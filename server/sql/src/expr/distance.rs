@@ -10,7 +10,7 @@ use crate::functions::Function;
 use crate::vector::VectorMetric;
 
 impl Compiler<'_> {
-    /// A string or parameter is cast to the type of the EMBEDDING beside it.
+    /// Compiles a distance. A string or parameter is cast to the type of the other, EMBEDDING operand.
     pub(super) fn distance(
         &mut self,
         metric: VectorMetric,

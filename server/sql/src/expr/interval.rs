@@ -1,5 +1,5 @@
-//! Times moved by a constant INTERVAL: `NOW() + INTERVAL '7 days'`. Whole numbers with their units are read here; the
-//! planner knows more forms.
+//! Adds a constant INTERVAL to a date or timestamp, as in `NOW() + INTERVAL '7 days'`. Only integers with units are
+//! supported here. Other interval formats go to the planner.
 
 use chrono::{DateTime, Months, TimeDelta};
 use kalam_link_core::{DataType, Value};
@@ -11,7 +11,7 @@ use crate::coerce::time::SECOND_MICROS;
 use crate::error::Error;
 use crate::eval::{type_of, wrong_type};
 
-/// How far a time is moved: backwards with negative parts.
+/// A calendar interval. Its components may be negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Interval {
     months: i32,
@@ -69,7 +69,7 @@ impl Interval {
         })
     }
 
-    /// The time that is so long after `value`.
+    /// Adds the interval to a timestamp value.
     pub(crate) fn after(self, value: &Value) -> Result<Value, Error> {
         let (Value::Timestamp(micros) | Value::DateTime(micros)) = value else {
             return match value {
@@ -85,7 +85,7 @@ impl Interval {
         })
     }
 
-    /// Months first, as Arrow does: a day that the month does not have becomes its last one.
+    /// Adds months first, as Arrow does. A day beyond the end of the resulting month is clamped to its last day.
     fn moved(self, micros: i64) -> Option<i64> {
         let start = DateTime::from_timestamp_micros(micros)?;
         let months = Months::new(self.months.unsigned_abs());
@@ -106,7 +106,7 @@ fn add_to(part: &mut i32, number: i32) -> Option<()> {
 }
 
 impl Compiler<'_> {
-    /// A time and an interval; `None` if no side is written as an interval.
+    /// Compiles a time plus or minus an interval. Returns `None` if neither operand is an interval literal.
     pub(super) fn shifted(
         &mut self,
         left: &ast::Expr,

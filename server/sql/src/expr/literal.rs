@@ -1,4 +1,4 @@
-//! Literals as they stand in the syntax tree.
+//! Converts AST literals to values.
 
 use kalam_link_core::{DataType, Decimal, Value};
 use sqlparser::ast;
@@ -6,15 +6,15 @@ use sqlparser::ast;
 use crate::decimals::{self, Digits};
 use crate::error::Error;
 
-/// Sign in front of a number.
+/// The sign of a numeric literal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Sign {
     Plus,
     Minus,
 }
 
-/// A number as the planner types it: BIGINT if it fits, a decimal with a point, DOUBLE with an exponent. `None` for an
-/// integer beyond BIGINT, whose type only its place can tell.
+/// Parses a number with the type that the planner gives it: BIGINT if it fits, a decimal if it has a decimal point, and
+/// DOUBLE if it has an exponent. Returns `None` for an integer beyond BIGINT, whose type depends on its context.
 pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
     let signed = signed(digits, sign);
     if let Ok(integer) = signed.parse::<i64>() {
@@ -41,38 +41,40 @@ pub(super) fn number(digits: &str, sign: Sign) -> Result<Option<Value>, Error> {
     }
 }
 
-/// The number exactly as written, if a decimal can hold it.
+/// Parses a number exactly, if it fits into a decimal.
 pub(super) fn exact(digits: &str, sign: Sign) -> Option<Decimal> {
     signed(digits, sign).parse().ok()
 }
 
-/// What a constant DOUBLE, which is a parameter or has an exponent, means beside a decimal.
+/// The interpretation of a DOUBLE constant (a parameter, or a literal with an exponent) that is combined with a
+/// decimal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum BesideDecimal {
-    /// The decimal that was written, and its type.
+    /// The decimal that the user wrote, and its type.
     Exact(Decimal, DataType),
-    /// More digits than a DOUBLE keeps: what was written is not known any more.
+    /// The number had more digits than a DOUBLE preserves, so its exact value is lost.
     Rounded,
-    /// So large or small that only its order matters.
+    /// The number is so large or small that only its magnitude matters, and stays a DOUBLE.
     Float,
 }
 
-/// Digits that a DOUBLE always keeps.
+/// The number of significant decimal digits that a DOUBLE always preserves.
 const EXACT_DIGITS_MAX: usize = 15;
 
-/// Whether `number` has lost digits that were `written`, but looks as if it had not: 9999999999999999.99 becomes 1e16.
+/// Returns whether parsing `written` into `number` lost digits in a way that `number` does not reveal. For example,
+/// 9999999999999999.99 becomes 1e16.
 pub(crate) fn is_rounded_unseen(written: &str, number: f64) -> bool {
     has_more_digits(written) && beside_decimal(number) != BesideDecimal::Rounded
 }
 
-/// Whether a number is written with more digits than a DOUBLE keeps.
+/// Returns whether a literal has more significant digits than a DOUBLE preserves.
 fn has_more_digits(written: &str) -> bool {
     let mantissa = written.split(['e', 'E']).next().unwrap_or_default();
     let mantissa: String = mantissa.chars().filter(char::is_ascii_digit).collect();
     mantissa.trim_matches('0').len() > EXACT_DIGITS_MAX
 }
 
-/// Reads a number back from the DOUBLE that it was parsed into.
+/// Recovers the decimal that the user wrote from the DOUBLE that it was parsed into.
 #[must_use]
 pub fn beside_decimal(number: f64) -> BesideDecimal {
     const PRECISION_MAX: u8 = 30;
@@ -101,7 +103,7 @@ fn signed(digits: &str, sign: Sign) -> String {
     text
 }
 
-/// Every other literal but placeholders.
+/// Converts a literal that is neither a number nor a placeholder.
 pub(super) fn other(value: &ast::Value) -> Result<Value, Error> {
     Ok(match value {
         ast::Value::SingleQuotedString(text) | ast::Value::EscapedStringLiteral(text) => {
@@ -136,7 +138,7 @@ fn hex(digits: &str) -> Result<Vec<u8>, Error> {
     Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
 }
 
-/// Position, from 0, of `$n`.
+/// Returns the 0-based index of the placeholder `$n`.
 pub(crate) fn placeholder(text: &str) -> Result<usize, Error> {
     let index = text
         .strip_prefix('$')

@@ -1,5 +1,5 @@
-//! The two sides of a comparison or an arithmetic operator: what a constant or a parameter means beside the other side's
-//! type.
+//! Infers the types of constants and parameters from the other operands of a comparison, an arithmetic operator or a
+//! conditional expression.
 
 use kalam_link_core::cell::{UuidText, parse_uuid};
 use kalam_link_core::{DataType, Value};
@@ -12,18 +12,19 @@ use super::{Node, OnFailure, Ty, Typed};
 use crate::error::Error;
 use crate::eval::cast::invalid;
 
-/// What the operands of an operator are used for.
+/// The kind of operation that a group of operands takes part in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Comparison,
-    /// `+`, `-`, `*`, and the choice of one of them.
+    /// `+`, `-`, `*`, and expressions that return one of their operands, such as CASE.
     ExactResult,
     /// `/` and `%`.
     Division,
 }
 
 impl Compiler<'_> {
-    /// Operands that meet in one type. Beside a decimal, constants and parameters count by their digits.
+    /// Compiles operands that are coerced to one type. If one is a decimal, constants and parameters are treated as
+    /// exact decimals too.
     pub(super) fn operands(
         &mut self,
         written: &[&ast::Expr],
@@ -41,7 +42,7 @@ impl Compiler<'_> {
             return Ok(operands);
         }
         let is_declared = self.uses.declared_decimals > declared_before;
-        // In `f IN (0.5, $1)` the parameter is a cell of `f`, as it is in `f = $1`.
+        // In `f IN (0.5, $1)`, the parameter takes the type of the FLOAT column `f`, as it does in `f = $1`.
         let meets_float =
             purpose == Purpose::Comparison && operands[0].ty == Ty::Known(DataType::Float);
         for (operand, ast) in operands.iter_mut().zip(written) {
@@ -75,7 +76,7 @@ impl Compiler<'_> {
         Ok(operands)
     }
 
-    /// [`operands`](Self::operands) whose number is known.
+    /// Like [`operands`](Self::operands), for a fixed number of operands.
     pub(super) fn sides<const N: usize>(
         &mut self,
         written: [&ast::Expr; N],
@@ -84,11 +85,11 @@ impl Compiler<'_> {
         let operands = self.operands(&written, purpose)?;
         Ok(operands
             .try_into()
-            .expect("each expression gives one operand"))
+            .expect("each expression compiles to one operand"))
     }
 }
 
-/// In arithmetic a parameter is a number in any form that cells of the other side's type have.
+/// Gives an arithmetic parameter the other operand's numeric type, so that it accepts every wire format of that type.
 pub(super) fn parameter_beside(side: Typed, beside: Ty) -> Typed {
     match (side.node, beside) {
         (
@@ -108,8 +109,8 @@ pub(super) fn parameter_beside(side: Typed, beside: Ty) -> Typed {
     }
 }
 
-/// Prepares one side of a comparison whose other side has type `other`: a constant is cast to the common type once and
-/// a parameter takes the form that cells of `other` have. What remains is settled for each pair of values.
+/// Prepares one operand for comparison with an operand of type `other`. A constant is cast to the common type once, and
+/// a parameter is decoded as `other`. Any remaining coercion happens per row.
 pub(super) fn to_comparable(
     side: Typed,
     other: Option<DataType>,
@@ -121,7 +122,7 @@ pub(super) fn to_comparable(
         data_type: None,
     } = side.node
     {
-        // Not every number that may stand there is one of that type.
+        // The parameter may be a number that this type cannot represent, so its own type stays unknown.
         if matches!(other, DataType::Float | DataType::Decimal { .. }) {
             let data_type = Some(other);
             return Ok(Typed {
@@ -153,7 +154,8 @@ pub(super) fn to_comparable(
     }
 }
 
-/// A text beside a UUID is a UUID, in whatever form it is written; what is none is a mistake and not just another text.
+/// Normalizes a string constant that is compared with a UUID. A string that is not a valid UUID is an error instead of
+/// a mismatch.
 fn uuid_constant(mut side: Typed, beside: DataType) -> Result<Typed, Error> {
     if beside == DataType::Uuid
         && let Node::Constant(Value::Text(text)) = &mut side.node
@@ -164,7 +166,7 @@ fn uuid_constant(mut side: Typed, beside: DataType) -> Result<Typed, Error> {
     Ok(side)
 }
 
-/// Types beside which a parameter is read as a cell, and not as a literal of the type that JSON gives it.
+/// Returns whether a parameter that is compared with `data_type` is decoded as that type, instead of by its JSON type.
 pub(crate) const fn takes_cells(data_type: DataType) -> bool {
     matches!(
         data_type,
@@ -179,7 +181,7 @@ pub(crate) const fn takes_cells(data_type: DataType) -> bool {
     )
 }
 
-/// Brings all to the one type in which DataFusion compares them.
+/// Coerces `input` and `others` to the common type in which DataFusion compares them.
 pub(super) fn unify_compared(
     others: Vec<Typed>,
     input: Typed,
@@ -204,12 +206,13 @@ pub(super) fn unify_compared(
     Ok((others, to_comparable(input, common, ast)?))
 }
 
+/// Casts the alternative results of CASE, COALESCE and similar expressions to their common type.
 pub(super) fn unify_branches(
     branches: Vec<Typed>,
     common: fn(DataType, DataType) -> Option<DataType>,
     ast: &ast::Expr,
 ) -> Result<(Vec<Typed>, Ty), Error> {
-    // Chosen from, a UUID is text to DataFusion; the planner then knows which text stands for one.
+    // DataFusion treats a UUID branch as text, and only the planner tracks which of its strings are UUIDs.
     if branches
         .iter()
         .any(|branch| branch.ty == Ty::Known(DataType::Uuid))
@@ -218,7 +221,7 @@ pub(super) fn unify_branches(
     }
     let ty = fold_types(branches.iter().map(|branch| branch.ty), common)
         .ok_or_else(|| not_simple(ast))?;
-    // NULL in every branch is text to DataFusion, where a column needs a type.
+    // If every branch is NULL, DataFusion picks TEXT because a result column needs a type.
     let Some(target) = ty.known() else {
         return Ok((branches, ty));
     };

@@ -13,7 +13,7 @@ fn decimal(text: &str) -> V {
     V::Decimal(text.parse().unwrap())
 }
 
-/// Compares by type and by text, so that NaN and -0 are told apart too.
+/// Asserts an expression's value by comparing `Debug` output, which distinguishes types, NaN and -0.
 fn check(expression: &str, expected: V) {
     let shown = |value: &V| format!("{value:?}");
     match eval(expression) {

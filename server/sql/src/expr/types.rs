@@ -1,18 +1,18 @@
-//! Result types and common types, by the rules of DataFusion.
+//! Computes result types and common types by DataFusion's rules.
 //!
-//! JSON and UUID are text to DataFusion, so they are text here wherever two types meet.
+//! DataFusion represents JSON and UUID as text, so they are treated as text here whenever two types are combined.
 
 use kalam_link_core::{DataType, Value};
 
 use super::Arithmetic;
 use crate::decimals::Digits;
 
-/// Type of a part of an expression.
+/// The static type of an expression node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Ty {
     /// The type of a bare NULL.
     Null,
-    /// Depends on a parameter.
+    /// A type that depends on a parameter.
     Unknown,
     Known(DataType),
 }
@@ -32,7 +32,7 @@ impl Ty {
         }
     }
 
-    /// Whether the value can be a truth value.
+    /// Returns whether the value can be a boolean.
     pub(crate) const fn may_be_boolean(self) -> bool {
         matches!(
             self,
@@ -40,7 +40,7 @@ impl Ty {
         )
     }
 
-    /// Whether the value can be text.
+    /// Returns whether the value can be text.
     pub(crate) const fn may_be_text(self) -> bool {
         match self {
             Self::Null | Self::Unknown => true,
@@ -53,7 +53,7 @@ pub(crate) const fn is_text(data_type: DataType) -> bool {
     matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid)
 }
 
-/// Rank of an integer type by width; `None` for the others.
+/// Ranks integer types by width. Returns `None` for other types.
 const fn integer_rank(data_type: DataType) -> Option<u8> {
     match data_type {
         DataType::SmallInt => Some(1),
@@ -83,7 +83,7 @@ const fn is_point_in_time(data_type: DataType) -> bool {
     matches!(data_type, DataType::Timestamp | DataType::DateTime)
 }
 
-/// Integers and floats of different widths.
+/// Returns the wider of two numeric types, if both are integers or either is a float.
 fn wider_number(left: DataType, right: DataType) -> Option<DataType> {
     if !is_numeric(left) || !is_numeric(right) {
         return None;
@@ -106,7 +106,8 @@ fn wider_number(left: DataType, right: DataType) -> Option<DataType> {
     }
 }
 
-/// Numbers of any two types, for comparisons and branches: floats win over decimals, as in PostgreSQL.
+/// Returns the common type of two numeric types in comparisons and branches. Floats take precedence over decimals, as
+/// in PostgreSQL.
 fn common_number(left: DataType, right: DataType) -> Option<DataType> {
     wider_number(left, right).or_else(|| {
         Some(
@@ -117,7 +118,7 @@ fn common_number(left: DataType, right: DataType) -> Option<DataType> {
     })
 }
 
-/// The type as which two values are compared; `None` if they cannot be, or in a way of its own.
+/// Returns the type in which two values are compared, or `None` if they are incomparable or follow special rules.
 pub(crate) fn comparison_type(left: DataType, right: DataType) -> Option<DataType> {
     use DataType as D;
     if matches!(left, D::Embedding(_)) || matches!(right, D::Embedding(_)) {
@@ -132,7 +133,7 @@ pub(crate) fn comparison_type(left: DataType, right: DataType) -> Option<DataTyp
     match (left, right) {
         _ if is_text(left) && is_text(right) => Some(D::Text),
         (D::Uuid, _) | (_, D::Uuid) => None,
-        // In the type of `0.5`, the text would be rounded to one digit.
+        // Casting the string to the type of a literal such as `0.5` would round it to one decimal place.
         (text, D::Decimal { .. }) | (D::Decimal { .. }, text) if is_text(text) => Some(D::Double),
         (text, other) | (other, text)
             if is_text(text)
@@ -148,7 +149,7 @@ pub(crate) fn comparison_type(left: DataType, right: DataType) -> Option<DataTyp
     }
 }
 
-/// The type of a value that is one of several branches (CASE).
+/// Returns the common type of two CASE branches.
 pub(crate) fn union_type(left: DataType, right: DataType) -> Option<DataType> {
     use DataType as D;
     if matches!(left, D::Embedding(_)) || matches!(right, D::Embedding(_)) {
@@ -171,7 +172,7 @@ pub(crate) fn union_type(left: DataType, right: DataType) -> Option<DataType> {
     (is_point_in_time(left) && is_point_in_time(right)).then_some(D::DateTime)
 }
 
-/// Folds types with `common`. `None` if one pair has no common type.
+/// Reduces `types` with `common`. Returns `None` if two of them have no common type.
 pub(crate) fn fold_types(
     types: impl IntoIterator<Item = Ty>,
     common: fn(DataType, DataType) -> Option<DataType>,
@@ -187,7 +188,7 @@ pub(crate) fn fold_types(
     Some(folded)
 }
 
-/// Type of the result of an arithmetic operator; `None` if the planner must see to it.
+/// Returns the result type of an arithmetic operator, or `None` if it needs the planner.
 pub(crate) fn arithmetic_type(operator: Arithmetic, left: Ty, right: Ty) -> Option<Ty> {
     let (left, right) = match (left, right) {
         (Ty::Null, Ty::Null) => return Some(Ty::Known(DataType::BigInt)),

@@ -112,7 +112,7 @@ fn a_double_takes_integers_that_it_holds() {
         (json!(9_007_199_254_740_992_i64), Some(2_f64.powi(53))),
         (json!(9_007_199_254_740_993_i64), None),
         (json!(-9_007_199_254_740_993_i64), None),
-        // Exactly, and as JavaScript writes it.
+        // The exact value, and the value as JavaScript prints it.
         (json!(1_152_921_504_606_846_976_i64), Some(2_f64.powi(60))),
         (json!(1_152_921_504_606_847_000_i64), Some(2_f64.powi(60))),
         (json!(1_152_921_504_606_847_001_i64), None),

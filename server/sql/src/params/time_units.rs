@@ -1,7 +1,8 @@
-//! Numbers for times that only make sense in another unit: `Date.now()` read as microseconds is a day in January 1970.
+//! Detects numeric dates and times that are probably in the wrong unit. For example, `Date.now()` interpreted as
+//! microseconds is a day in January 1970.
 //!
-//! Each range is where present-day times in the other unit lie. Who means the rare time that the number stands for in
-//! KalamDB's own unit sends ISO 8601 text.
+//! Each range covers present-day times in some other unit. A client that really means such a rare value in KalamDB's
+//! own unit can send an ISO 8601 string instead.
 
 use std::ops::Range;
 
@@ -13,10 +14,10 @@ use crate::error::Error;
 /// The years 1980 to 2099 in seconds since 1970.
 const SECONDS: Range<f64> = 315_532_800.0..4_102_444_800.0;
 
-/// The years 2000 to 2040 as spreadsheets count days. As days since 1970 they are 2070 to 2110.
+/// The years 2000 to 2040 as spreadsheet serial dates. As days since 1970, they would be 2070 to 2110.
 const SPREADSHEET_DAYS: Range<f64> = 36_526.0..51_502.0;
 
-/// Days that applications store for "never": 2099-12-31, 2100-01-01, and the greatest DATE.
+/// Sentinel dates that applications use for "never": 2099-12-31, 2100-01-01 and the maximum DATE.
 const NEVER: [f64; 3] = [47_481.0, 47_482.0, i32::MAX as f64];
 
 /// 1900 to 2099 as YYYYMMDD.
@@ -27,7 +28,7 @@ const CLOCK_DIGITS: Range<f64> = 100.0..235_960.0;
 
 const MICROSECONDS: &str = "microseconds since 1970";
 
-/// Refuses a number for a time if it seems to count something else than cells of `data_type` do.
+/// Rejects a number that appears to be in a different unit than `data_type` uses.
 pub(super) fn check(json: &Json, data_type: DataType) -> Result<(), Error> {
     let Some(number) = json.as_f64() else {
         return Ok(());

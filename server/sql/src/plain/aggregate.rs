@@ -1,4 +1,4 @@
-//! count, min, max and sum over all rows of a plain query.
+//! The aggregates of plain queries: count, min, max and sum over all rows.
 
 use std::cmp::Ordering;
 
@@ -11,9 +11,10 @@ use crate::expr::types::is_integer;
 use crate::expr::{Arithmetic, Ty};
 use crate::functions::simple_call;
 
-/// Digits that DataFusion gives a sum of decimals beyond those of its values.
+/// The precision that DataFusion adds to a decimal type for its sum.
 const SUM_DIGITS: u8 = 10;
 
+/// An aggregate function that is computed without the planner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Aggregate {
     Count,
@@ -23,7 +24,7 @@ pub(super) enum Aggregate {
 }
 
 impl Aggregate {
-    /// The call that an expression is, with its argument; `count(*)` has none.
+    /// Returns the aggregate that `expr` calls, and its argument. `count(*)` has none.
     pub fn of(expr: &ast::Expr) -> Option<(Self, Option<&ast::Expr>)> {
         let ast::Expr::Function(function) = expr else {
             return None;
@@ -44,7 +45,8 @@ impl Aggregate {
         (arguments.len() == 1).then(|| (aggregate, Some(arguments[0])))
     }
 
-    /// `None` leaves it to the planner. The last digits of a sum of floats depend on the order in which that adds them.
+    /// Returns the result type, or `None` if the aggregate needs the planner. A sum of floats does, because its last
+    /// digits depend on the order in which the planner adds them.
     pub fn result_type(self, argument: DataType) -> Option<DataType> {
         match (self, argument) {
             (Self::Count, _) => Some(DataType::BigInt),
@@ -58,7 +60,7 @@ impl Aggregate {
         }
     }
 
-    /// The result without rows.
+    /// Returns the result for empty input.
     pub const fn start(self) -> Value {
         match self {
             Self::Count => Value::BigInt(0),

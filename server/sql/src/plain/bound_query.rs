@@ -1,4 +1,5 @@
-//! A plain query with the values of one execution in it: says which rows to read, judges them and makes the result of them.
+//! Executes a plain query whose parameters are bound: determines the rows to read, joins and filters them, and builds
+//! the result.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -25,31 +26,33 @@ pub struct BoundQuery<'a> {
     filter: Option<Typed>,
     order_values: Vec<Typed>,
     offset: usize,
-    /// Rows of the result and those before it.
+    /// OFFSET plus LIMIT.
     end: usize,
-    /// For all rows together: they are judged on a thread that every request shares.
+    /// The budget for all rows together, because they are evaluated on a thread that all requests share.
     effort: Effort,
 }
 
+/// A join condition and its key expressions, with parameters bound.
 struct BoundJoin {
     on: Typed,
     key: Vec<(Typed, DataType)>,
 }
 
-/// Which rows of the first table make the result.
+/// The rows that a query needs from its first table.
 #[derive(Debug)]
 pub struct Needed {
     pub restrictions: Vec<Restriction>,
     pub order: RowOrder,
-    /// So many of those that pass, from the beginning of the order.
+    /// The number of matching rows that are needed, counted from the start of `order`.
     pub rows: usize,
 }
 
+/// The order in which the rows of the first table are needed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RowOrder {
     OldestFirst,
     NewestFirst,
-    /// Positions beyond the table's columns are values that no key has.
+    /// Sort columns. A position beyond the table's columns is a value that no key or index of the table contains.
     Columns(Vec<OrderColumn>),
 }
 
@@ -68,7 +71,7 @@ fn for_planner(what: &str) -> Error {
 impl PlainQuery {
     pub fn bind(&self, context: &EvalContext<'_>) -> Result<BoundQuery<'_>, Error> {
         let text_bytes = context.params.iter().map(text_bytes).max().unwrap_or(0);
-        // Each place that names a parameter gets a copy of it.
+        // Binding copies a parameter into every node that references it, so large parameters go to the planner.
         if context.rounded.is_some() || text_bytes.saturating_mul(self.nodes) > Effort::TINY {
             return Err(for_planner("these parameters"));
         }
@@ -135,7 +138,7 @@ impl PlainQuery {
 }
 
 impl BoundQuery<'_> {
-    /// `table` is the first one.
+    /// Returns the rows to read from `table`, which must be the query's first table.
     #[must_use]
     pub fn needed(&self, table: &TableDef) -> Needed {
         let mut restrictions = self
@@ -144,7 +147,7 @@ impl BoundQuery<'_> {
             .map(|filter| restrictions(filter, table))
             .unwrap_or_default();
         let (order, rows) = match (&self.query.aggregates[..], &self.outputs[0].node) {
-            // The least or greatest value is that of the first row in its order.
+            // The minimum or maximum is in the first row when sorted by that column.
             ([extreme @ (Aggregate::Min | Aggregate::Max)], &Node::Column(column))
                 if column < table.columns.len() =>
             {
@@ -191,7 +194,8 @@ impl BoundQuery<'_> {
         self.filter.is_some() || !self.joins.is_empty()
     }
 
-    /// The key of a row's partner in a join; `None` if it can have none. The row has the columns of the tables before.
+    /// Returns the primary key to look up in a joined table, or `None` if no row can match. `row` contains the columns
+    /// of the preceding tables.
     pub fn partner_key(
         &self,
         join: usize,
@@ -209,7 +213,7 @@ impl BoundQuery<'_> {
         self.joins[join].key.iter().map(part).collect()
     }
 
-    /// Adds the columns of a join's table to a row. False if the join leaves the row out.
+    /// Appends the columns of a joined table to `row`. Returns false if an inner join drops the row.
     pub fn join(
         &self,
         join: usize,
@@ -234,14 +238,14 @@ impl BoundQuery<'_> {
         Ok(joins[join].kind == JoinKind::Left)
     }
 
-    /// Whether a row with the columns of all tables passes the filter.
+    /// Returns whether a fully joined row matches the filter.
     pub fn passes(&self, seq: SeqId, row: &Row) -> Result<bool, Error> {
         self.filter
             .as_ref()
             .map_or(Ok(true), |filter| self.holds(filter, seq, row))
     }
 
-    /// Makes the rows of the result, in their order, of those that have passed. Without ORDER BY they stay in their order.
+    /// Aggregates, or sorts and limits, the matching rows. Without ORDER BY, their order is preserved.
     pub fn finish(&self, mut rows: Vec<(SeqId, Row)>) -> Result<Vec<(SeqId, Row)>, Error> {
         if !self.query.aggregates.is_empty() {
             return Ok(vec![(SeqId::ZERO, self.aggregate(&rows)?)]);
@@ -260,7 +264,7 @@ impl BoundQuery<'_> {
         Ok(rows)
     }
 
-    /// One cell of a row that [`finish`](Self::finish) gave.
+    /// Evaluates one field of a row that [`finish`](Self::finish) returned.
     pub fn cell<'r>(
         &'r self,
         field: usize,

@@ -1,4 +1,5 @@
-//! From a shape and its tables to a [`PlainQuery`], with the names, types and flags that the planner gives its columns.
+//! Compiles a [`QueryShape`] and its tables into a [`PlainQuery`], whose columns have the same names, types and flags
+//! as the planner's.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -18,19 +19,20 @@ use crate::expr::{ColumnScope, Node, Ty, Typed, compile};
 use crate::limit_clause::Limit;
 use crate::token_reader::fold;
 
-/// Each term may hold a copy of an expression, and is compared for each pair of rows.
+/// The maximum number of ORDER BY terms. Each may copy an expression and is evaluated in every comparison.
 const ORDER_TERMS_MAX: usize = 16;
 
+/// The state of compiling one plain query.
 struct Compiler<'a> {
-    /// Each with its alias.
+    /// The tables and their aliases.
     tables: Vec<(&'a TableDef, Option<&'a str>)>,
-    /// The columns of the row, each with the place of its table.
+    /// The columns of the working row, each with the index of its table.
     columns: Vec<(usize, Field)>,
     query: PlainQuery,
 }
 
 impl PlainQuery {
-    /// `tables` are those that the shape names. `None` leaves the query to the planner.
+    /// Compiles a query, given the definitions of the tables in `shape`. Returns `None` if the query needs the planner.
     #[must_use]
     pub fn compile(shape: &Shape<'_>, tables: &[&TableDef]) -> Option<Self> {
         let mut compiler = Compiler {
@@ -135,7 +137,8 @@ impl<'a> Compiler<'a> {
             .filter(|condition| condition.root.ty.may_be_boolean())
     }
 
-    /// An expression whose type is sure. The digits of a computed decimal depend on who receives it.
+    /// Compiles an expression whose type is certain. Computed decimals are excluded, because their type depends on
+    /// where the result is used.
     fn value(&self, ast: &ast::Expr) -> Option<(Written, DataType)> {
         let value = self.expr(ast)?;
         let data_type = value
@@ -196,7 +199,7 @@ impl<'a> Compiler<'a> {
             return self.push(name, data_type, value);
         };
         let (value, data_type) = match argument {
-            // The planner refuses two aggregates that differ only in a cast.
+            // The planner rejects two aggregates that differ only in a cast.
             Some(ast::Expr::Cast { .. }) => return None,
             Some(argument) => self.value(argument)?,
             None => (
@@ -229,7 +232,7 @@ impl<'a> Compiler<'a> {
         (index <= COLUMNS_MAX).then_some(())
     }
 
-    /// A number or a bare name means a column of the result first.
+    /// Compiles an ORDER BY term. A number or an unqualified name refers to an output column first.
     fn order_term(&mut self, term: &ast::OrderByExpr) -> Option<()> {
         let output = match &term.expr {
             ast::Expr::Identifier(name) => self.field(&fold(name)),
@@ -271,7 +274,7 @@ impl<'a> Compiler<'a> {
             .position(|field| field.name == name)
     }
 
-    /// Whether a name in the expression is also that of another column of the result.
+    /// Returns whether a column name in `expr` is also the name of a different output column.
     fn names_renamed(&self, expr: &ast::Expr) -> bool {
         let is_renamed = |name: String| {
             self.field(&name)
@@ -291,7 +294,7 @@ impl<'a> Compiler<'a> {
         .is_break()
     }
 
-    /// Rows that the order leaves equal follow the primary key where a limit may cut between them.
+    /// Compiles LIMIT and OFFSET. Ties in ORDER BY are broken by primary key, so that pages are stable.
     fn limit(&mut self, clause: &LimitClause) -> Option<()> {
         let LimitClause::LimitOffset {
             limit,
@@ -315,7 +318,8 @@ impl<'a> Compiler<'a> {
         (limit_by.is_empty() && self.query.aggregates.is_empty()).then_some(())
     }
 
-    /// Whether a condition may turn a left join into an inner one, which gives a column of the result its NOT NULL back.
+    /// Returns whether the planner might turn a left join into an inner join, which would restore an output column's
+    /// NOT NULL flag.
     fn may_regain_flags(&self) -> bool {
         let PlainQuery {
             outputs,
@@ -401,7 +405,8 @@ fn column_name(expr: &ast::Expr) -> Option<String> {
     }
 }
 
-/// The planner passes the flags of a column on through some casts and signs, and types of its own through some functions.
+/// Returns whether the planner is certain to report the same flags and type. It propagates column flags through some
+/// casts and signs, and its own types through some functions.
 fn has_sure_flags(value: &Written, expr: &ast::Expr) -> bool {
     match expr {
         ast::Expr::Nested(inner) => has_sure_flags(value, inner),
@@ -417,7 +422,8 @@ fn has_sure_flags(value: &Written, expr: &ast::Expr) -> bool {
     }
 }
 
-/// A query must not begin to fail when its table grows.
+/// Returns whether the planner would reject `expr`. It is then rejected here too, so that a query does not start
+/// failing once its table is large enough to need the planner.
 fn planner_refuses(expr: &Typed) -> bool {
     let mut refuses = false;
     expr.visit(&mut |node| {

@@ -1,5 +1,5 @@
-//! Whether a query has only the clauses of a plain one. Every field of the syntax tree is named, so that a new clause of sqlparser
-//! cannot be overlooked.
+//! Checks that a query has only the clauses of a plain query. Every AST field is matched explicitly, so that a clause
+//! added to sqlparser cannot be overlooked.
 
 use sqlparser::ast::{
     self, GroupByExpr, JoinConstraint, JoinOperator, SelectFlavor, SetExpr, TableFactor,
@@ -8,22 +8,22 @@ use sqlparser::ast::{
 use crate::statement::TableRef;
 use crate::token_reader::fold;
 
-/// A query that has nothing but tables, a projection, a filter, an order and a limit.
+/// A query that consists only of tables, a projection, a filter, an order and a limit.
 pub struct Shape<'a> {
     pub(super) query: &'a ast::Query,
     pub(super) select: &'a ast::Select,
-    /// Each with its alias.
+    /// The tables and their aliases.
     pub tables: Vec<(TableRef, Option<String>)>,
-    /// One for each table but the first, with its condition.
+    /// The join type and condition of each table after the first.
     pub(super) joins: Vec<(JoinKind, &'a ast::Expr)>,
 }
 
-/// What becomes of a row without a partner.
+/// The type of a join, which determines what happens to a row without a match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JoinKind {
-    /// It is left out.
+    /// The row is dropped.
     Inner,
-    /// It gets NULLs.
+    /// The row is padded with NULLs.
     Left,
 }
 
@@ -68,7 +68,7 @@ impl<'a> Shape<'a> {
     }
 }
 
-/// Whether a wildcard has no EXCLUDE or the like.
+/// Returns whether a wildcard has no modifier such as EXCLUDE.
 #[must_use]
 pub fn is_plain_wildcard(options: &ast::WildcardAdditionalOptions) -> bool {
     *options == ast::WildcardAdditionalOptions::default()

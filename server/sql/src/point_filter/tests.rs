@@ -4,7 +4,7 @@ use serde_json::{Value as Json, json};
 use super::*;
 use crate::testing::{table_with_key, with_context};
 
-/// What a filter comes to.
+/// The keys and remaining conditions of a filter.
 struct Lookup {
     keys: Option<Vec<Vec<V>>>,
     rest: Vec<String>,

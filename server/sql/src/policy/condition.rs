@@ -1,4 +1,4 @@
-//! Takes the condition of a policy apart into a filter over the row and memberships, and refuses everything else.
+//! Splits a policy's condition into a row filter and membership subqueries, and rejects any other form.
 
 use std::ops::ControlFlow;
 
@@ -19,24 +19,24 @@ use crate::predicate::Predicate;
 use crate::statement::TableRef;
 use crate::token_reader::fold;
 
-/// Of one condition. Each is a search when the user's rights are not in memory.
+/// The maximum number of subqueries in one condition. Each costs a lookup when the user's permissions are not cached.
 const MEMBERSHIPS_MAX: usize = 16;
 
-/// A condition is kept with every version of its table.
+/// The maximum size of a condition, which is stored with every version of its table.
 const CONDITION_BYTES_MAX: usize = 8 << 10;
 
-const FORM: &str = "join by AND a filter over the row, constants and CURRENT_USER(), and any number of \
+const FORM: &str = "use AND to combine a filter on the row's columns, constants and CURRENT_USER() with any number of \
     column IN (SELECT column FROM table WHERE user_column = CURRENT_USER() [AND filter])";
 
-/// What the conditions of a table's policies are read with. `E` is the error of whoever knows the other tables.
+/// The context for compiling the conditions of a table's policies. `E` is the error type of `find_table`.
 pub struct Conditions<'a, E> {
     pub table: &'a TableDef,
-    /// Stands for CURRENT_USER() while types are checked.
+    /// A stand-in for CURRENT_USER() during type checking.
     pub user: &'a UserId,
     pub find_table: &'a dyn Fn(&TableRef) -> Result<TableDef, E>,
 }
 
-/// The stored form of what follows USING or WITH CHECK.
+/// Converts the expression after USING or WITH CHECK to its stored form.
 pub fn condition_of<E: From<Error>>(
     written: &Expr,
     conditions: &Conditions<'_, E>,
@@ -79,7 +79,7 @@ fn membership<E: From<Error>>(
     let table = (conditions.find_table)(&parts.table)?;
     if table.kind != TableKind::Shared {
         let (id, kind) = (&table.id, table.kind);
-        let message = format!("a policy reads only SHARED tables, and `{id}` is a {kind} table");
+        let message = format!("a policy can read only SHARED tables, but `{id}` is a {kind} table");
         return Err(Error::invalid(message).into());
     }
     let members = Named {
@@ -107,7 +107,7 @@ fn membership<E: From<Error>>(
     })
 }
 
-/// `SELECT selected FROM table alias WHERE filter`.
+/// The parts of a membership subquery: `SELECT selected FROM table alias WHERE filter`.
 struct Subquery<'a> {
     selected: &'a Expr,
     table: TableRef,
@@ -116,7 +116,7 @@ struct Subquery<'a> {
 }
 
 impl<'a> Subquery<'a> {
-    /// `None` if the query has any other clause.
+    /// Returns `None` if the query has any other clause.
     fn of(query: &'a ast::Query) -> Option<Self> {
         let [(table, alias)] = Shape::of(query)?.tables.try_into().ok()?;
         let (SetExpr::Select(select), None, None) =
@@ -138,7 +138,7 @@ impl<'a> Subquery<'a> {
     }
 }
 
-/// A table as expressions name it.
+/// A table and the alias by which expressions refer to it.
 #[derive(Clone, Copy)]
 struct Named<'a> {
     table: &'a TableDef,
@@ -155,11 +155,11 @@ impl<'a> Named<'a> {
     fn column(self, expr: &Expr) -> Result<&'a ColumnDef, Error> {
         match self.node(expr)? {
             Node::Column(position) => Ok(&self.table.columns[position]),
-            _ => Err(refused(format!("`{expr}` in the place of a column"))),
+            _ => Err(refused(format!("`{expr}` in place of a column"))),
         }
     }
 
-    /// The column of `column = CURRENT_USER()`, in either order.
+    /// Returns the column, if `part` is `column = CURRENT_USER()` or the reverse.
     fn user_column(self, part: &Expr) -> Option<ColumnId> {
         let Expr::BinaryOp {
             left,
@@ -180,7 +180,7 @@ impl<'a> Named<'a> {
             .then_some(column.id)
     }
 
-    /// `None` if the parts leave every row in.
+    /// Combines `parts` into a stored row filter. Returns `None` if they match every row.
     fn filter(self, parts: &[&Expr], user: &UserId) -> Result<Option<RowFilter>, Error> {
         let is_true = |part: &Expr| matches!(part, Expr::Value(value) if value.value == ast::Value::Boolean(true));
         let parts = parts.iter().filter(|part| !is_true(part));
@@ -218,7 +218,7 @@ impl<'a> Named<'a> {
     }
 }
 
-/// In the order of the text.
+/// Returns the operands of an AND chain in source order.
 fn joined_by_and(condition: &Expr) -> Vec<&Expr> {
     let (mut parts, mut left_over) = (Vec::new(), vec![condition]);
     while let Some(expr) = left_over.pop() {

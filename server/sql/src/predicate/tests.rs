@@ -112,7 +112,7 @@ fn a_parameter_that_is_missing_or_does_not_fit_is_named() {
     let error = bound("int = $2", &[json!(1)]).expect_err("missing");
     assert_eq!(error.code(), ErrorCode::InvalidParameter, "{error}");
     assert!(error.to_string().contains("$2"), "{error}");
-    let error = bound("name = $1", &[json!(5)]).expect_err("a number for a text");
+    let error = bound("name = $1", &[json!(5)]).expect_err("a number for a TEXT column");
     assert_eq!(error.code(), ErrorCode::InvalidParameter, "{error}");
 }
 
@@ -188,7 +188,7 @@ fn a_column_that_may_have_several_values_is_not() {
     }
 }
 
-/// It is judged on the thread that tells everybody of changes.
+/// The limit matters because filters run on the thread that delivers changes to all subscribers.
 #[test]
 fn a_filter_that_compares_too_much_text_fails() {
     let table = table();

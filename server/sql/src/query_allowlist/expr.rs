@@ -1,4 +1,4 @@
-//! What an expression may contain.
+//! The allow-list for expressions.
 
 use kalam_model::name::IDENTIFIER_BYTES_MAX;
 use sqlparser::ast::{
@@ -11,7 +11,7 @@ use super::{check_order_list, refuse, single_part};
 use crate::error::Error;
 use crate::token_reader::fold;
 
-/// A column of earlier versions that marked deleted rows.
+/// The column that marked deleted rows in earlier versions.
 const DELETED_COLUMN: &str = "_deleted";
 
 pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
@@ -34,11 +34,11 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
         Expr::Like { any, .. } | Expr::ILike { any, .. } => refuse(*any, "LIKE ANY"),
         Expr::Ceil { field, .. } | Expr::Floor { field, .. } => match field {
             CeilFloorKind::DateTimeField(sqlparser::ast::DateTimeField::NoDateTime) => Ok(()),
-            _ => Err(Error::unsupported("a second argument of CEIL or FLOOR")),
+            _ => Err(Error::unsupported("a second argument to CEIL or FLOOR")),
         },
         Expr::Trim {
             trim_characters, ..
-        } => refuse(trim_characters.is_some(), "a second argument of TRIM"),
+        } => refuse(trim_characters.is_some(), "a second argument to TRIM"),
         Expr::TypedString(typed) => refuse(typed.uses_odbc_syntax, "an ODBC literal"),
         Expr::Interval(interval) => check_interval(interval),
         Expr::CompoundFieldAccess {
@@ -48,7 +48,7 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
             access_chain
                 .iter()
                 .any(|access| matches!(access, AccessExpr::Dot(_))),
-            "a field of an expression",
+            "field access on an expression",
         ),
         Expr::IsFalse(_)
         | Expr::IsNotFalse(_)
@@ -89,13 +89,13 @@ pub(super) fn check_node(expr: &Expr) -> Result<(), Error> {
     }
 }
 
-/// The refusal of an expression of other databases.
+/// Returns the error for an expression from another SQL dialect.
 fn foreign(expr: &Expr) -> Error {
     let name = match expr {
         Expr::Convert { .. } => {
             return Error::UnsupportedClause {
                 clause: "CONVERT".to_owned(),
-                hint: Some("write CAST(… AS …)"),
+                hint: Some("use CAST(… AS …)"),
             };
         }
         Expr::Prefixed { prefix, .. } => {
@@ -119,15 +119,15 @@ fn foreign(expr: &Expr) -> Error {
     Error::unsupported(name)
 }
 
-/// Also used for the columns that INSERT and UPDATE name.
+/// Checks a column name. INSERT and UPDATE also use this for their target columns.
 pub(crate) fn check_column(parts: &[Ident]) -> Result<(), Error> {
     if parts.iter().any(|part| fold(part) == DELETED_COLUMN) {
         return Err(Error::Replaced {
             what: "the column `_deleted`",
-            hint: "deleted rows are gone from every query: leave the condition out, and write DELETE to delete",
+            hint: "queries never return deleted rows: remove the condition, and use DELETE to delete rows",
         });
     }
-    // sqlparser takes a string after a dot for a name.
+    // sqlparser parses a string after a dot as an identifier.
     refuse(
         parts.iter().any(|part| part.quote_style == Some('\'')),
         "a string instead of a column name",
@@ -144,7 +144,7 @@ fn check_cast(data_type: &DataType) -> Result<(), Error> {
             let (CharacterLength::IntegerLength { .. } | CharacterLength::Max) = length;
             Err(Error::UnsupportedClause {
                 clause: format!("a cast to {data_type}"),
-                hint: Some("cast to TEXT, and cut with left(text, n)"),
+                hint: Some("cast to TEXT and truncate with left(text, n)"),
             })
         }
         _ => Ok(()),
@@ -165,9 +165,9 @@ fn check_function(function: &Function) -> Result<(), Error> {
     refuse(*uses_odbc_syntax, "{fn …}")?;
     refuse(
         *parameters != FunctionArguments::None,
-        "two lists of arguments",
+        "a second argument list",
     )?;
-    // The planner would compare a long name with all that there are.
+    // Reject long names early, because the planner compares an unknown name with every function to suggest one.
     let is_known = single_part(name).is_some_and(|name| name.value.len() <= IDENTIFIER_BYTES_MAX);
     if !is_known {
         return Err(Error::UnknownFunction {
@@ -205,11 +205,11 @@ fn check_function(function: &Function) -> Result<(), Error> {
 fn check_argument(argument: &FunctionArg) -> Result<(), Error> {
     match argument {
         FunctionArg::Unnamed(FunctionArgExpr::WildcardWithOptions(_)) => {
-            Err(Error::unsupported("options of * inside a function"))
+            Err(Error::unsupported("a modifier of * inside a function"))
         }
         FunctionArg::Unnamed(_) => Ok(()),
         FunctionArg::Named { .. } | FunctionArg::ExprNamed { .. } => {
-            Err(Error::unsupported("a function argument by name"))
+            Err(Error::unsupported("a named function argument"))
         }
     }
 }
@@ -229,7 +229,7 @@ pub(super) fn check_value(value: &Value) -> Result<(), Error> {
         Value::Number(_, true) => Err(Error::unsupported("a letter after a number")),
         Value::NationalStringLiteral(_) => Err(Error::UnsupportedClause {
             clause: "N'…'".to_owned(),
-            hint: Some("text is Unicode: leave out the N"),
+            hint: Some("all strings are Unicode: remove the N"),
         }),
         _ => Err(Error::unsupported("this kind of literal")),
     }
@@ -245,7 +245,7 @@ fn check_interval(interval: &Interval) -> Result<(), Error> {
     } = interval;
     refuse(
         leading_precision.is_some() || fractional_seconds_precision.is_some(),
-        "a precision of INTERVAL",
+        "INTERVAL with a precision",
     )?;
     refuse(last_field.is_some(), "INTERVAL … TO …")
 }

@@ -1,4 +1,4 @@
-//! A subscription whose names, parameters and caller are known.
+//! Binds a parsed subscription to its table, parameters and caller.
 
 use std::cmp::Ordering;
 
@@ -12,31 +12,32 @@ use crate::expr::compile::{SEQ, qualifies};
 use crate::limit_clause::Limit;
 use crate::predicate::Predicate;
 
-/// A query that can be evaluated on single rows of a table.
+/// A bound subscription, which can be evaluated one row at a time.
 #[derive(Clone, Debug)]
 pub struct LiveQuery {
-    /// As written after SELECT.
+    /// The select list.
     pub selected: Vec<SelectedColumn>,
-    /// Columns that the receiver needs: those selected, then the primary key and those of ORDER BY. Each once.
+    /// The distinct columns that are sent to the subscriber: the selected columns, the primary key and the ORDER BY
+    /// columns.
     pub carried: Vec<usize>,
-    /// None lets every row pass.
+    /// The filter. `None` matches every row.
     pub predicate: Option<Predicate>,
     pub order_by: Vec<OrderTerm>,
     pub limit: Option<u64>,
-    /// Positions of the primary key.
+    /// The indexes of the primary key columns.
     key: Vec<usize>,
 }
 
-/// What a name in SELECT or ORDER BY stands for.
+/// A resolved column in the select list or in ORDER BY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SelectedColumn {
-    /// By position in the table.
+    /// The column's index in the table.
     Column(usize),
     /// `_seq`.
     Seq,
 }
 
-/// A term of ORDER BY.
+/// A resolved ORDER BY term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrderTerm {
     pub column: SelectedColumn,
@@ -45,7 +46,7 @@ pub struct OrderTerm {
 }
 
 impl LiveQuery {
-    /// The columns of ORDER BY, then those of the primary key.
+    /// Returns the ORDER BY columns, followed by the primary key.
     #[must_use]
     pub fn order(&self, table: &TableDef) -> Vec<OrderColumn> {
         let named = self.order_by.iter().map(|term| {
@@ -59,8 +60,8 @@ impl LiveQuery {
             .collect()
     }
 
-    /// Where one row stands beside another: by ORDER BY, then by primary key, then by `_seq`, so that the order is
-    /// total. Each row is its values and its `_seq`.
+    /// Compares two rows, each given as its values and its `_seq`. Ties in ORDER BY are broken by primary key and then
+    /// by `_seq`, so the order is total.
     #[must_use]
     pub fn compare(&self, a: (&[Value], SeqId), b: (&[Value], SeqId)) -> Ordering {
         self.order_by
@@ -94,8 +95,8 @@ impl OrderTerm {
 }
 
 impl Subscription {
-    /// Resolves the names, reads the parameters and puts `user` in the place of CURRENT_USER(). Refuses with INVALID_SQL
-    /// or INVALID_PARAMETER what cannot be evaluated exactly, row by row.
+    /// Resolves names and binds parameters and CURRENT_USER(). Fails with INVALID_SQL or INVALID_PARAMETER if the
+    /// subscription cannot be evaluated exactly, one row at a time.
     pub fn bind(
         &self,
         table: &TableDef,
@@ -122,7 +123,7 @@ impl Subscription {
                 Ok(OrderTerm {
                     column,
                     descending: term.descending,
-                    // As in a query: NULL counts as greater than every value.
+                    // NULL sorts after every value, as in a query.
                     nulls_first: term.nulls_first.unwrap_or(term.descending),
                 })
             })
@@ -195,7 +196,7 @@ impl Subscription {
             .or_else(|| given.as_str().and_then(|text| text.parse().ok()));
         rows.map(Some).ok_or_else(|| Error::Parameter {
             index: index + 1,
-            source: Box::new(Error::invalid("LIMIT takes a whole number of rows")),
+            source: Box::new(Error::invalid("LIMIT must be a non-negative integer")),
         })
     }
 }
@@ -207,7 +208,7 @@ fn check_order(column: SelectedColumn, table: &TableDef) -> Result<(), Error> {
     let column = &table.columns[index];
     match column.data_type {
         DataType::Embedding(_) => Err(Error::invalid(format!(
-            "ORDER BY {} is not possible: its type {} has no order",
+            "ORDER BY {} is not supported: its type {} cannot be sorted",
             column.name, column.data_type
         ))),
         _ => Ok(()),

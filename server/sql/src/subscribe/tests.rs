@@ -7,7 +7,7 @@ fn read(text: &str) -> Subscription {
     parse_subscription(text).unwrap_or_else(|error| panic!("{text}\n{error}"))
 }
 
-/// The text is refused with INVALID_SQL, and the message has `named` in it.
+/// Asserts that `text` fails with INVALID_SQL and a message that contains `named`.
 #[track_caller]
 fn check_refused(text: &str, named: &str) {
     let error = match parse_subscription(text) {
@@ -19,7 +19,7 @@ fn check_refused(text: &str, named: &str) {
     assert!(message.contains(named), "{text}\n{message}");
 }
 
-/// The text of the SELECT, which means the same again.
+/// Returns the equivalent SELECT, after checking that it parses back to the same subscription.
 #[track_caller]
 fn selects(text: &str) -> String {
     let first = read(text);
@@ -128,7 +128,7 @@ fn options_are_read_after_either_form() {
             read(start)
         );
     }
-    // An alias of that name is still possible.
+    // OPTIONS can still be used as an alias.
     let aliased = read("SUBSCRIBE TO SELECT options.a FROM t options WHERE options.a > 1");
     assert_eq!(aliased.alias.as_deref(), Some("options"));
     let aliased = read("SUBSCRIBE TO SELECT * FROM t AS options OPTIONS (last_rows=1)");
@@ -139,8 +139,11 @@ fn options_are_read_after_either_form() {
 #[test]
 fn wrong_options_are_refused_by_name() {
     for (options, named) in [
-        ("(rows=1)", "unknown option `ROWS` of SUBSCRIBE TO"),
-        ("(last_rows=1, last_rows=2)", "LAST_ROWS is written twice"),
+        ("(rows=1)", "unknown option `ROWS` for SUBSCRIBE TO"),
+        (
+            "(last_rows=1, last_rows=2)",
+            "LAST_ROWS is specified more than once",
+        ),
         ("(last_rows='many')", "`LAST_ROWS`"),
         ("(last_rows=1.5)", "`LAST_ROWS`"),
         ("(batch_size=0)", "`BATCH_SIZE`"),
@@ -154,7 +157,7 @@ fn wrong_options_are_refused_by_name() {
     ] {
         check_refused(&format!("SUBSCRIBE TO t OPTIONS {options}"), named);
     }
-    // The message of a client has fields for them.
+    // A client's `subscribe` message has its own fields for options.
     check_refused("SELECT * FROM t OPTIONS (last_rows=1)", "");
     check_refused("SELECT * FROM t LIMIT 1 OPTIONS (last_rows=1)", "OPTIONS");
 }
@@ -162,7 +165,7 @@ fn wrong_options_are_refused_by_name() {
 #[test]
 fn clauses_of_a_query_are_refused_by_name() {
     for (text, named) in [
-        ("SELECT DISTINCT a FROM t", "DISTINCT is not possible"),
+        ("SELECT DISTINCT a FROM t", "DISTINCT is not supported"),
         ("SELECT DISTINCT ON (a) a FROM t", "DISTINCT ON"),
         ("SELECT a FROM t GROUP BY a", "GROUP BY"),
         ("SELECT a FROM t GROUP BY ALL", "GROUP BY"),
@@ -206,7 +209,7 @@ fn only_columns_are_selected() {
         ("SELECT lower(a) AS a FROM t", "the expression lower(a)"),
         ("SELECT 1 FROM t", "the expression 1"),
         ("SELECT (a) FROM t", "the expression (a)"),
-        ("SELECT a AS b FROM t", "the alias b of a column"),
+        ("SELECT a AS b FROM t", "the column alias b"),
         ("SELECT * EXCLUDE (a) FROM t", "EXCLUDE"),
         ("SELECT * REPLACE (1 AS a) FROM t", "REPLACE"),
         ("SELECT (SELECT 1) FROM t", "the expression (SELECT 1)"),
@@ -231,7 +234,7 @@ fn a_limit_is_a_whole_number_or_a_parameter() {
     ] {
         check_refused(
             &format!("SELECT a FROM t LIMIT {limit}"),
-            &format!("LIMIT of a subscription is a whole number or a parameter, not {shown}"),
+            &format!("LIMIT in a subscription must be an integer or a parameter, not {shown}"),
         );
     }
     assert_eq!(
@@ -289,7 +292,7 @@ fn other_statements_are_no_subscriptions() {
     }
     check_refused(
         "SELECT * FROM t; SELECT * FROM t",
-        "a subscription is one statement",
+        "a subscription must be a single statement",
     );
     let error = parse_subscription(" -- nothing").unwrap_err();
     assert_eq!(error.code(), ErrorCode::EmptySql);

@@ -1,4 +1,4 @@
-//! CREATE TABLE and ALTER TABLE.
+//! Tests for parsing CREATE TABLE and ALTER TABLE.
 
 use kalam_link_core::DataType;
 use kalam_model::{AccessLevel, FlushPolicy, TableKind, WriteLevel};

@@ -1,4 +1,4 @@
-//! Random statements: whatever the text, an answer comes back.
+//! Fuzz tests: the parser returns a result for any input and never panics.
 
 use kalam_link_core::statements::split;
 use kalam_sql::statement::Statement;

@@ -1,12 +1,13 @@
-//! Large and hostile statements: each is read or refused, on the stack of a worker thread.
+//! Tests that very large or deeply nested statements are parsed or rejected without overflowing a worker thread's
+//! stack.
 
 use kalam_sql::statement::Statement;
 use kalam_sql::{CODE_BYTES_MAX, EXPRESSION_DEPTH_MAX, Error, NESTING_MAX, canonical_query, parse};
 
-/// Half of what tokio gives a worker, because callers need some as well.
+/// Half of a tokio worker's stack, because the parser's callers need some of it too.
 const STACK_BYTES: usize = 1 << 20;
 
-/// Reads, and if that works also clones, compares, shows and drops, on a small stack. The code of the error, or `ok`.
+/// Parses `text` on a small stack, and then clones, compares, formats and drops the result. Returns the error, or `ok`.
 #[track_caller]
 fn outcome(text: String) -> String {
     let thread = std::thread::Builder::new()
@@ -19,7 +20,8 @@ fn outcome(text: String) -> String {
                     let stored = canonical_query(query);
                     match kalam_sql::parse_query(&stored) {
                         Ok(reread) => assert_eq!(canonical_query(&reread), stored),
-                        // Written out, nested operators have parentheses and nest deeper.
+                        // Formatting parenthesizes nested operators, so the text can be nested more deeply than the
+                        // input.
                         Err(error) => assert!(matches!(error, Error::TooDeep { .. }), "{error}"),
                     }
                     assert!(!format!("{query:?}").is_empty());
@@ -152,7 +154,7 @@ fn chains_of_other_operators_are_bounded() {
     assert_eq!(outcome(format!("SELECT {words}")), "too deep");
 }
 
-/// A statement nested to any depth: read while shallow, refused when deep, never a crash.
+/// Asserts that a construct is parsed when shallow, is rejected when deep, and never crashes.
 #[track_caller]
 fn check_nesting(open: &str, core: &str, close: &str) {
     let nested = |depth: usize| format!("{}{core}{}", open.repeat(depth), close.repeat(depth));
@@ -163,7 +165,7 @@ fn check_nesting(open: &str, core: &str, close: &str) {
             result == "too deep" || (depth <= NESTING_MAX && result == "ok"),
             "{open} {depth}: {result}"
         );
-        // Without an end the parser looks for another meaning at each level.
+        // Without the closing part, the parser backtracks at every level.
         let result = outcome(format!("SELECT {}", open.repeat(depth)));
         assert!(
             result == "too deep" || result == "INVALID_SQL",

@@ -1,4 +1,4 @@
-//! The statements of the language: every form, every refusal, and what hostile text can do.
+//! Integration tests for the parser: every statement form, every rejection, and hostile input.
 
 mod ddl;
 mod fuzz;
@@ -29,7 +29,7 @@ fn refused(text: &str) -> Error {
     }
 }
 
-/// Code, message and hint, as a user sees them.
+/// Returns the code, message and hint of the error that `text` causes.
 #[track_caller]
 fn shown(text: &str) -> String {
     let error = refused(text);

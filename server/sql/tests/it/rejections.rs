@@ -1,4 +1,4 @@
-//! What is refused, and with which words.
+//! Snapshots of the error messages for rejected statements.
 
 use crate::{refused, shown};
 

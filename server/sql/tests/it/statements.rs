@@ -1,4 +1,4 @@
-//! Everything but CREATE and ALTER TABLE.
+//! Tests for parsing all statements other than CREATE TABLE and ALTER TABLE.
 
 use kalam_link_core::Role;
 use kalam_model::TableKind;

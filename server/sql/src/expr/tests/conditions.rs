@@ -1,4 +1,4 @@
-//! What is true, false or unknown.
+//! Tests for comparisons, boolean operators and three-valued logic.
 
 use super::*;
 

@@ -28,7 +28,7 @@ fn index(name: &str) -> usize {
     table().column_index(name).unwrap()
 }
 
-/// Columns by name, in a row that has only these.
+/// Returns the test row with the named columns replaced.
 fn with(values: &[(&str, Value)]) -> Vec<Value> {
     let mut row = row();
     for (name, value) in values {
@@ -58,7 +58,7 @@ fn what_the_receiver_needs_is_carried_once() {
             SelectedColumn::Column(index("int")),
         ]
     );
-    // The key, and what orders the rows, beside what is selected.
+    // The key and the ORDER BY columns are carried in addition to the selected ones.
     assert_eq!(
         query.carried,
         ["name", "int", "big", "day"].map(index).to_vec()
