@@ -1,22 +1,22 @@
-//! Tokens on the client's side: when they end and when to fetch a new one. Nothing is verified here; the server does.
+//! Reads a token's expiry on the client, to decide when to refresh it. Only the server verifies tokens.
 
 use crate::json::Reader;
 
-// Fetched this long before the old one ends, but at the latest when half of its life is over: the server says so 60 s
-// before the end, and a clock may be wrong by as much.
+// How long before expiry a token is refreshed, capped at half of its lifetime. The server warns 60 s before expiry, and
+// the rest of the margin allows for clock skew.
 const REFRESH_MARGIN_MS: u64 = 90_000;
 
-/// A bearer token with what its payload says about itself.
+/// A bearer token, with the unverified times from its JWT payload.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     text: String,
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     issued_at: Option<u64>,
     expires_at: Option<u64>,
 }
 
 impl Token {
-    /// Takes any text; one that is no JWT has no known end.
+    /// Wraps any string. A token that is not a JWT has no known expiry.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         let text = text.into();
@@ -34,20 +34,20 @@ impl Token {
         &self.text
     }
 
-    /// Milliseconds since 1970 at which the token ends.
+    /// Returns the expiry time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_at_ms(&self) -> Option<u64> {
         self.expires_at.map(|seconds| seconds.saturating_mul(1_000))
     }
 
-    /// Milliseconds from its issue to its end.
+    /// Returns the token's total lifetime in milliseconds.
     #[must_use]
     pub fn life_ms(&self) -> Option<u64> {
         let issued_at_ms = self.issued_at?.saturating_mul(1_000);
         Some(self.expires_at_ms()?.saturating_sub(issued_at_ms))
     }
 
-    /// Milliseconds since 1970 from which on a new token should be fetched before this one is used.
+    /// Returns the time from which the token should be refreshed before use, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn refresh_at_ms(&self) -> Option<u64> {
         let expires_at_ms = self.expires_at_ms()?;
@@ -57,7 +57,7 @@ impl Token {
         Some(expires_at_ms.saturating_sub(margin_ms))
     }
 
-    /// Whether to fetch a new one before use. `unix_ms` is the time now.
+    /// Returns whether the token should be refreshed before it is used at the time `unix_ms`.
     #[must_use]
     pub fn needs_refresh(&self, unix_ms: u64) -> bool {
         self.refresh_at_ms()
@@ -65,10 +65,10 @@ impl Token {
     }
 }
 
-/// `iat` and `exp` of a token's payload, in whole seconds.
+/// Returns the `iat` and `exp` claims in whole seconds.
 fn times(payload: &str) -> (Option<u64>, Option<u64>) {
     let (mut issued_at, mut expires_at) = (None, None);
-    // A payload that cannot be read says nothing, and what was read of it neither.
+    // If the payload is malformed, even the claims that were read are discarded.
     let read = Reader::new(payload).object(&mut |name, value| {
         let number = value.raw()?;
         let whole = number.split(['.', 'e', 'E']).next();
@@ -88,13 +88,13 @@ fn times(payload: &str) -> (Option<u64>, Option<u64>) {
     }
 }
 
-/// Text in the alphabet of RFC 4648, section 5, with or without padding.
+/// Decodes base64url (RFC 4648, section 5), with or without padding.
 fn decode_base64url(encoded: &str) -> Option<String> {
     String::from_utf8(crate::bytes_encoding::decode_base64(encoded)?).ok()
 }
 
 impl std::fmt::Debug for Token {
-    /// Without the secret.
+    /// Omits the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Token")
             .field("expires_at", &self.expires_at)

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::value::Value;
 
-/// How the server writes BYTES columns in results and live rows. Parameters are accepted in both forms.
+/// The encoding of BYTES columns in results and live rows. Parameters are accepted in both encodings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -21,7 +21,7 @@ pub enum BytesEncoding {
 }
 
 impl BytesEncoding {
-    /// The value to write as a cell in place of `value`.
+    /// Returns the value to serialize in place of `value`.
     #[must_use]
     pub fn apply(self, value: &Value) -> Cow<'_, Value> {
         match (self, value) {

@@ -1,7 +1,7 @@
-//! How a [`Value`] stands in JSON, the same in results, parameters and live rows.
+//! The JSON encoding of a [`Value`], called a cell. Results, parameters and live rows all use it.
 //!
-//! Whatever JavaScript numbers cannot hold exactly is a string. Reading the other way is lenient about which of the two
-//! forms is used and strict about the value: nothing is rounded or wrapped.
+//! A type that JavaScript numbers cannot represent exactly is encoded as a string. Decoding accepts both numbers and
+//! strings, but is strict about the value: nothing is rounded or wrapped.
 
 use base64::Engine as _;
 use serde_json::Value as Json;
@@ -9,12 +9,12 @@ use serde_json::Value as Json;
 use crate::decimal::Decimal;
 use crate::value::{DataType, Value};
 
-/// The JSON value cannot stand in a column of that type.
+/// The error for a JSON value that is not valid for a column's type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{shown} is not a valid {data_type}")]
 pub struct CellError {
     pub data_type: DataType,
-    /// The offending cell, shortened.
+    /// The invalid JSON, truncated if it is long.
     pub shown: String,
 }
 
@@ -49,7 +49,7 @@ pub fn append_cell(value: &Value, out: &mut Vec<u8>) {
 
 /// Appends `text` as a JSON string.
 pub fn append_text(text: &str, out: &mut Vec<u8>) {
-    // Most texts need no escape. Without an early end the compiler looks at many bytes at a time.
+    // Most strings need no escaping. A fold without an early exit lets the compiler vectorize this check.
     if text.bytes().fold(false, |found, byte| {
         found | (byte < b' ') | (byte == b'"') | (byte == b'\\')
     }) {
@@ -72,7 +72,7 @@ fn append_list<T>(items: &[T], out: &mut Vec<u8>, mut append: impl FnMut(&T, &mu
     out.push(b']');
 }
 
-/// Unlike `Display`, without the formatting machinery.
+/// Appends a number, avoiding the overhead of `Display`.
 fn append_number(number: &impl serde::Serialize, out: &mut Vec<u8>) {
     serde_json::to_writer(out, number).expect("writing a number to memory cannot fail");
 }
@@ -88,7 +88,7 @@ fn append_quoted(out: &mut Vec<u8>, shown: &impl std::fmt::Display) {
     out.push(b'"');
 }
 
-/// `exact` is the number in its own width, so that a 32-bit float is written with no more digits than it has.
+/// Appends a float. `exact` is the number in its original width, so that a 32-bit float gets no spurious digits.
 fn append_float(wide: f64, exact: &impl serde::Serialize, out: &mut Vec<u8>) {
     if wide.is_finite() {
         append_number(exact, out);
@@ -103,7 +103,7 @@ fn append_float(wide: f64, exact: &impl serde::Serialize, out: &mut Vec<u8>) {
     }
 }
 
-/// The usual form of a UUID, lower case.
+/// A `Display` adapter for a UUID's hyphenated, lower-case form.
 pub struct UuidText<'a>(pub &'a [u8; 16]);
 
 impl std::fmt::Display for UuidText<'_> {
@@ -118,7 +118,7 @@ impl std::fmt::Display for UuidText<'_> {
     }
 }
 
-/// Reads a UUID in its usual form, either case, with or without hyphens.
+/// Parses a hexadecimal UUID in either case, with or without hyphens.
 #[must_use]
 pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let hyphens = text.len() == 36;
@@ -141,7 +141,8 @@ pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     Some(bytes)
 }
 
-/// Reads the JSON form of a value of `data_type`. Times are numbers here; their text forms belong to SQL.
+/// Decodes the JSON form of a value of `data_type`. Dates and times must be numeric here, because ISO 8601 strings are
+/// parsed by the SQL layer.
 pub fn value_from_cell(cell: &Json, data_type: DataType) -> Result<Value, CellError> {
     if cell.is_null() {
         return Ok(Value::Null);
@@ -218,7 +219,7 @@ fn float(cell: &Json) -> Option<f64> {
     }
 }
 
-/// To 32 bits, refusing what would become infinite.
+/// Rounds to 32 bits. Returns `None` if a finite number would overflow.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "rounding to the nearest 32-bit float is what FLOAT means"

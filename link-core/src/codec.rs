@@ -1,7 +1,7 @@
-//! Messages to frames and back: JSON text, MessagePack with named fields.
+//! Encodes and decodes WebSocket messages, as JSON text or as MessagePack with named fields.
 //!
-//! Compression is the driver's: it inflates what [`is_gzip`] recognises before it decodes. Size limits are the
-//! driver's too, since it can refuse a frame before it is in memory.
+//! The driver handles compression: it decompresses frames that match [`is_gzip`] before decoding them. It also enforces
+//! size limits, because it can reject a frame before buffering it.
 
 mod client;
 mod msgpack;
@@ -22,27 +22,27 @@ pub use server::{DecodeError, decode_server};
 
 use crate::message::{ClientMessage, Serialization};
 
-/// What a WebSocket carries, owned.
+/// The owned payload of a WebSocket message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     Text(String),
     Binary(Vec<u8>),
 }
 
-/// The frame is not a message of the protocol.
+/// The error for a frame that is not a valid client message.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    #[error("not a JSON message of the protocol: {0}")]
+    #[error("invalid JSON protocol message: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("not a MessagePack message of the protocol: {0}")]
+    #[error("invalid MessagePack protocol message: {0}")]
     Msgpack(#[from] msgpack::Error),
-    /// A binary frame although JSON was negotiated.
+    /// A binary frame arrived on a connection that negotiated JSON.
     #[error("binary frames need MessagePack to be negotiated")]
     UnsupportedData,
 }
 
 impl CodecError {
-    /// Well-formed, but not a message that this version knows: a newer peer's, perhaps.
+    /// Returns whether the frame is well-formed but not a known message. It may come from a newer peer.
     #[must_use]
     pub fn is_unknown_message(&self) -> bool {
         match self {
@@ -54,7 +54,7 @@ impl CodecError {
 }
 
 impl Frame {
-    /// A message in the negotiated form.
+    /// Encodes a message in the negotiated serialization.
     #[must_use]
     pub fn encode(message: &impl Serialize, serialization: Serialization) -> Self {
         match serialization {
@@ -63,7 +63,7 @@ impl Frame {
         }
     }
 
-    /// A message as JSON text, whatever was negotiated: authentication.
+    /// Encodes a message as JSON regardless of the negotiated serialization, as authentication requires.
     #[must_use]
     pub fn json(message: &impl Serialize) -> Self {
         Self::Text(
@@ -72,11 +72,11 @@ impl Frame {
         )
     }
 
-    /// Bytes that were written in the negotiated form.
+    /// Wraps bytes that are already encoded in `serialization`.
     ///
     /// # Panics
     ///
-    /// If JSON bytes are not UTF-8, which none of the writers of this crate makes.
+    /// Panics if JSON bytes are not UTF-8. This crate's encoders always produce UTF-8.
     #[must_use]
     pub fn from_bytes(bytes: Vec<u8>, serialization: Serialization) -> Self {
         match serialization {
@@ -96,7 +96,7 @@ impl Frame {
     }
 }
 
-/// Reads what a client sent. Text is JSON; binary is MessagePack, if that was negotiated.
+/// Decodes a client message. A text frame is JSON, and a binary frame is MessagePack if that was negotiated.
 pub fn decode_client(
     frame: &Frame,
     serialization: Serialization,
@@ -115,7 +115,7 @@ fn decode<T: DeserializeOwned>(
     }
 }
 
-/// The first thing that is wrong need not be the worst: what is no JSON at all is reported as that.
+/// Decodes JSON. A syntax error takes precedence over a schema error that occurs earlier in the text.
 fn decode_json<T: DeserializeOwned>(text: &str) -> Result<T, CodecError> {
     serde_json::from_str(text).map_err(|error| {
         let malformed = serde_json::from_str::<IgnoredAny>(text).err();
@@ -123,7 +123,7 @@ fn decode_json<T: DeserializeOwned>(text: &str) -> Result<T, CodecError> {
     })
 }
 
-/// Whether a binary frame is compressed. No MessagePack map and no JSON text begins with these bytes.
+/// Returns whether a binary frame is compressed. No MessagePack map or JSON text starts with the gzip magic bytes.
 #[must_use]
 pub fn is_gzip(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0x1f, 0x8b])

@@ -1,4 +1,4 @@
-//! Exact decimal numbers: an integer and how many of its digits stand after the point.
+//! Exact decimal numbers, stored as an integer and a scale.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -6,16 +6,16 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// `unscaled × 10^-scale`, at most 38 digits.
+/// The exact number `unscaled × 10^-scale`, with at most 38 digits.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-// With the alignment of `i128` every value of every type would take 48 bytes instead of 32.
+// With the alignment of `i128`, every `Value` would take 48 bytes instead of 32.
 #[repr(C, packed(8))]
 pub struct Decimal {
     unscaled: i128,
     scale: u8,
 }
 
-/// The text or number is no decimal, or does not fit.
+/// An error from parsing or rescaling a decimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecimalError {
     #[error("not a decimal number")]
@@ -26,25 +26,25 @@ pub enum DecimalError {
     ScaleTooSmall { scale: u8 },
     #[error("does not fit into {precision} digits with {scale} after the point")]
     OutOfRange { precision: u8, scale: u8 },
-    /// The number came as a DOUBLE, which does not keep all digits that were written.
+    /// The number arrived as a DOUBLE, which may have lost some of its digits.
     #[error("more than 15 digits, which floating point rounds")]
     Rounded,
 }
 
 impl Decimal {
-    /// Digits that 128 bits always hold.
+    /// The maximum number of digits, all of which fit into 128 bits.
     pub const PRECISION_MAX: u8 = 38;
 
-    /// `None` if either part is out of range.
+    /// Creates a decimal. Returns `None` if either part is out of range.
     #[must_use]
     pub fn new(unscaled: i128, scale: u8) -> Option<Self> {
         (scale <= Self::PRECISION_MAX && unscaled.unsigned_abs() < 10_u128.pow(38))
             .then_some(Self { unscaled, scale })
     }
 
-    /// The number that was written where a DOUBLE has come from, by its shortest digits.
+    /// Recovers the decimal that a DOUBLE was parsed from, using its shortest representation. Fails beyond 15 digits.
     pub fn from_double(number: f64) -> Result<Self, DecimalError> {
-        // With more digits, several numbers are the same DOUBLE.
+        // With more digits, different decimals map to the same DOUBLE.
         const DIGITS_MAX: usize = 15;
         let shown = format!("{number:e}");
         let (mantissa, exponent) = shown.split_once('e').ok_or(DecimalError::Malformed)?;
@@ -56,18 +56,19 @@ impl Decimal {
         shown.parse()
     }
 
+    /// Returns the digits as an integer.
     #[must_use]
     pub const fn unscaled(self) -> i128 {
         self.unscaled
     }
 
+    /// Returns the number of digits after the decimal point.
     #[must_use]
     pub const fn scale(self) -> u8 {
         self.scale
     }
 
-    /// The same number with exactly `scale` digits after the point, if it fits into `precision` digits. Never rounds:
-    /// digits other than zero that would be lost are an error.
+    /// Converts the number to `precision` and `scale`. It never rounds: losing a non-zero digit is an error.
     pub fn rescale(self, precision: u8, scale: u8) -> Result<Self, DecimalError> {
         let out_of_range = DecimalError::OutOfRange { precision, scale };
         let unscaled = if scale >= self.scale {
@@ -93,7 +94,7 @@ impl Decimal {
         }
     }
 
-    /// Order of the numbers, whatever their scales.
+    /// Compares two numbers by value, regardless of their scales.
     #[must_use]
     pub fn compare(self, other: Self) -> Ordering {
         if self.scale == other.scale {
@@ -108,7 +109,7 @@ impl Decimal {
             )
         };
         let ((whole_a, rest_a, scale_a), (whole_b, rest_b, scale_b)) = (parts(self), parts(other));
-        // Both rests are fractions in [0, 1): widened to the larger scale they stay below 10^38.
+        // Both remainders are fractions in [0, 1), so they stay below 10^38 at the larger scale.
         let scale = scale_a.max(scale_b);
         let widen = |rest: i128, from: u8| rest * 10_i128.pow(u32::from(scale - from));
         whole_a
@@ -136,7 +137,7 @@ impl From<i64> for Decimal {
 impl FromStr for Decimal {
     type Err = DecimalError;
 
-    /// Reads `[+-]digits[.digits][e[+-]digits]`.
+    /// Parses `[+-]digits[.digits][e[+-]digits]`.
     fn from_str(text: &str) -> Result<Self, DecimalError> {
         let (mantissa, exponent) = match text.find(['e', 'E']) {
             Some(at) => (

@@ -1,4 +1,4 @@
-//! Error codes: stable strings that clients may match on, and the shape in which the server sends them.
+//! The stable error codes that clients may match on, and the error object that the server sends.
 
 use std::fmt;
 
@@ -6,20 +6,21 @@ use serde::{Deserialize, Serialize};
 
 macro_rules! error_codes {
     ($($(#[doc = $doc:literal])+ $variant:ident = $text:literal,)+) => {
-        /// Why a request failed. The strings never change; `docs/reference/errors.md` explains each.
+        /// The reason why a request failed. The wire strings never change, and `docs/reference/errors.md` describes
+        /// each.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum ErrorCode {
             $($(#[doc = $doc])+ #[serde(rename = $text)] $variant,)+
-            /// From a newer server: its message says more.
+            /// An unknown code from a newer server. See the error's message for details.
             #[serde(rename = "UNKNOWN", other)]
             Unknown,
         }
 
         impl ErrorCode {
-            /// Every code that this version sends, in the order of the reference.
+            /// All codes that this version sends, in the order of the error reference.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The string on the wire.
+            /// Returns the code's wire string.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -32,74 +33,74 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    /// The text is not a statement that KalamDB understands, or names a column that does not exist.
+    /// The SQL is invalid, or references a column that does not exist.
     InvalidSql = "INVALID_SQL",
     /// A name, option or value is malformed.
     InvalidInput = "INVALID_INPUT",
     /// A parameter is missing, superfluous or of the wrong type.
     InvalidParameter = "INVALID_PARAMETER",
-    /// The request holds no statement.
+    /// The request contains no statement.
     EmptySql = "EMPTY_SQL",
     /// Parameters were sent with more than one statement.
     ParamsWithBatch = "PARAMS_WITH_BATCH",
-    /// One statement of a batch does not parse; nothing was executed.
+    /// A statement in a batch has a syntax error, so none was executed.
     BatchParseError = "BATCH_PARSE_ERROR",
-    /// A primary key exists already, or a value is not allowed in its column.
+    /// A primary key is duplicated, or a value violates a constraint of its column.
     ConstraintViolation = "CONSTRAINT_VIOLATION",
-    /// Evaluating the statement failed: division by zero, overflow, a failed cast.
+    /// The statement failed during evaluation, for example by dividing by zero, overflowing or failing a cast.
     SqlExecutionError = "SQL_EXECUTION_ERROR",
-    /// The request carries no token.
+    /// The request has no token.
     MissingAuthorization = "MISSING_AUTHORIZATION",
-    /// User name, password or token is wrong.
+    /// The user name, password or token is invalid.
     InvalidCredentials = "INVALID_CREDENTIALS",
-    /// The token has ended; refresh it.
+    /// The token has expired and must be refreshed.
     TokenExpired = "TOKEN_EXPIRED",
     /// The token was not signed by this server.
     InvalidSignature = "INVALID_SIGNATURE",
-    /// The caller's role does not allow this.
+    /// The caller's role does not allow the operation.
     PermissionDenied = "PERMISSION_DENIED",
     /// The table does not exist, or the caller may not see it.
     TableNotFound = "TABLE_NOT_FOUND",
     /// The namespace does not exist.
     NamespaceNotFound = "NAMESPACE_NOT_FOUND",
-    /// A user, view or other named thing does not exist.
+    /// A user, view or other named object does not exist.
     NotFound = "NOT_FOUND",
-    /// The statement took longer than its limit and was cancelled.
+    /// The statement exceeded its time limit and was cancelled.
     StatementTimeout = "STATEMENT_TIMEOUT",
-    /// Something of that name exists.
+    /// An object with that name already exists.
     AlreadyExists = "ALREADY_EXISTS",
-    /// Another writer changed the rows meanwhile; try again.
+    /// A concurrent write changed the same rows. Retry the statement.
     Conflict = "CONFLICT",
-    /// The request body is larger than the limit.
+    /// The request body exceeds the size limit.
     BodyTooLarge = "BODY_TOO_LARGE",
-    /// The statement writes more than one command may hold.
+    /// The statement's text, or the data that it writes, exceeds the size limit.
     StatementTooLarge = "STATEMENT_TOO_LARGE",
-    /// The result has more rows or bytes than the limit; nothing was cut.
+    /// The result exceeds the row or byte limit. Results are never truncated.
     ResultTooLarge = "RESULT_TOO_LARGE",
-    /// Too many requests; wait for the time in `Retry-After`.
+    /// The client sent too many requests. Wait for the time in `Retry-After`.
     RateLimitExceeded = "RATE_LIMIT_EXCEEDED",
-    /// A defect in the server; the request id finds it in the log.
+    /// The server hit a bug. Search its log for the request id.
     InternalError = "INTERNAL_ERROR",
-    /// Stored bytes do not have the expected form.
+    /// Stored data is corrupt.
     DataCorrupt = "DATA_CORRUPT",
-    /// The statement or clause exists in the language but not in this server.
+    /// The statement or clause is valid SQL, but this server does not support it.
     Unsupported = "UNSUPPORTED",
     /// The storage does not accept writes.
     StorageUnavailable = "STORAGE_UNAVAILABLE",
-    /// This node does not lead the group.
+    /// This node is not the leader of the Raft group.
     NotLeader = "NOT_LEADER",
-    /// No quorum.
+    /// The cluster has no quorum.
     ClusterUnavailable = "CLUSTER_UNAVAILABLE",
-    /// The leader did not answer.
+    /// The leader did not respond.
     LeaderNotAvailable = "LEADER_NOT_AVAILABLE",
-    /// The server is stopping.
+    /// The server is shutting down.
     ShuttingDown = "SHUTTING_DOWN",
-    /// The disk is full; reads go on.
+    /// The disk is full. Reads still work.
     DiskFull = "DISK_FULL",
 }
 
 impl ErrorCode {
-    /// The HTTP status that an answer with this code has.
+    /// Returns the HTTP status of a response with this code.
     #[must_use]
     pub const fn http_status(self) -> u16 {
         match self {
@@ -117,7 +118,7 @@ impl ErrorCode {
             | Self::InvalidSignature => 401,
             Self::PermissionDenied => 403,
             Self::TableNotFound | Self::NamespaceNotFound | Self::NotFound => 404,
-            // Browsers send a request again after 408, and gateways after 504: earlier statements of it would run twice.
+            // Browsers retry after 408 and gateways after 504, which would run the request's earlier statements twice.
             Self::StatementTimeout => 422,
             Self::AlreadyExists | Self::Conflict => 409,
             Self::BodyTooLarge | Self::StatementTooLarge | Self::ResultTooLarge => 413,
@@ -140,21 +141,22 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// An error as it stands in an answer.
+/// The error object in a server response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct ServerError {
     pub code: ErrorCode,
-    /// Lower case, no full stop, names the thing.
+    /// A description that names the affected object, in lower case and without a full stop.
     pub message: String,
-    /// What is known beyond the message, for people.
+    /// Additional human-readable information.
     pub details: Option<String>,
-    /// What to do about it.
+    /// Advice on how to fix the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
 
 impl ServerError {
+    /// Creates an error without details or a hint.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -164,6 +166,7 @@ impl ServerError {
         }
     }
 
+    /// Sets the hint.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());

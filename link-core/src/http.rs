@@ -13,22 +13,23 @@ use crate::error::ServerError;
 use crate::ids::{Role, UserId};
 use crate::value::Field;
 
-/// Body of `POST /v1/api/sql`.
+/// The body of `POST /v1/api/sql`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SqlRequest<P = Vec<Json>> {
+    /// One or more statements, separated by `;`.
     pub sql: String,
-    /// Values of `$1`, `$2`, …: cells as results have them.
+    /// The values of `$1`, `$2`, …, encoded like the values in results.
     #[serde(default = "none", skip_serializing_if = "Option::is_none")]
     pub params: Option<P>,
-    /// Namespace of names without one.
+    /// The default namespace for unqualified names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace_id: Option<String>,
-    /// A repeated write with the same id returns the first answer.
+    /// An idempotency key. A repeated write with the same id returns the first response instead of running again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
 }
 
-/// Whether a request worked.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
@@ -36,8 +37,10 @@ pub enum Status {
     Error,
 }
 
-/// Body of every answer of `POST /v1/api/sql`. `Rows` and `Columns` are how rows and schema of a result are held: as
-/// values for a client, as JSON for the server.
+/// The response of `POST /v1/api/sql`.
+///
+/// `Rows` and `Columns` are the representations of each result's rows and schema. Clients use the defaults, and the
+/// server substitutes pre-encoded JSON.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(bound(
     serialize = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>",
@@ -45,33 +48,35 @@ pub enum Status {
 ))]
 pub struct SqlResponse<Rows = Vec<Vec<Json>>, Columns = Vec<Field>> {
     pub status: Status,
-    /// One per statement, in order; those before the failed one if there is an error.
+    /// One result per statement, in order. After an error, these are the results of the preceding statements.
     pub results: Vec<QueryResult<Rows, Columns>>,
-    /// Milliseconds, three decimals.
+    /// The execution time in milliseconds, with three decimal places.
     pub took: f64,
     #[serde(default = "none", skip_serializing_if = "Option::is_none")]
     pub error: Option<ServerError>,
 }
 
-/// What one statement gave.
+/// The result of one statement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(bound(
     serialize = "Rows: Serialize, Columns: Serialize + AsRef<[Field]>",
     deserialize = "Rows: Deserialize<'de>, Columns: Deserialize<'de> + Default"
 ))]
 pub struct QueryResult<Rows = Vec<Vec<Json>>, Columns = Vec<Field>> {
+    /// The columns of `rows`. It is empty if the statement returns no rows.
     #[serde(default, skip_serializing_if = "has_none")]
     pub schema: Columns,
-    /// Positional, in the order of `schema`.
+    /// The rows, each with its values in the order of `schema`.
     #[serde(default = "none", skip_serializing_if = "Option::is_none")]
     pub rows: Option<Rows>,
-    /// Rows in `rows`, or rows that a write touched.
+    /// The number of rows returned, or affected by a write.
     pub row_count: u64,
+    /// A human-readable summary of a statement that is not a query.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// Whose rows the statement worked on.
+    /// The user on whose rows the statement ran.
     pub as_user: UserId,
-    /// Always false: a result that would be cut is an error (I13).
+    /// Always false. A result that exceeds a limit is an error instead of being truncated.
     #[serde(default)]
     pub truncated: bool,
 }
@@ -84,7 +89,7 @@ fn has_none(columns: &impl AsRef<[Field]>) -> bool {
     columns.as_ref().is_empty()
 }
 
-/// Body of `POST /v1/api/auth/login`.
+/// The body of `POST /v1/api/auth/login`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginRequest {
     #[serde(alias = "username")]
@@ -92,7 +97,7 @@ pub struct LoginRequest {
     pub password: String,
 }
 
-/// An account as its owner sees it. Times are RFC 3339.
+/// The signed-in user's account. Times are in RFC 3339 format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserInfo {
     pub id: UserId,
@@ -103,7 +108,7 @@ pub struct UserInfo {
     pub updated_at: String,
 }
 
-/// Answer of login and refresh. Times are RFC 3339.
+/// The response to a login or refresh. Times are in RFC 3339 format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginResponse {
     pub user: UserInfo,
@@ -114,22 +119,22 @@ pub struct LoginResponse {
     pub refresh_expires_at: String,
 }
 
-/// Answer of `GET /v1/api/auth/me`.
+/// The response of `GET /v1/api/auth/me`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeResponse {
     pub user: UserInfo,
     pub admin_ui_access: bool,
 }
 
-/// Body of a failed request to `/v1/api/auth/*`.
+/// The error response of `/v1/api/auth/*`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthError {
-    /// `unauthorized`, `account_locked`, `forbidden`, `weak_password`, `already_configured`, …
+    /// An error code such as `unauthorized`, `account_locked`, `forbidden`, `weak_password` or `already_configured`.
     pub error: String,
     pub message: String,
 }
 
-/// Answer of `GET /health` and `GET /v1/api/healthcheck`.
+/// The response of `GET /health` and `GET /v1/api/healthcheck`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthResponse {
     pub status: String,
@@ -138,8 +143,8 @@ pub struct HealthResponse {
     pub build_date: String,
 }
 
-/// Address of the socket of the server whose HTTP API is at `base`: `http://host:8080` → `ws://host:8080/v1/ws`. A
-/// `ws` address is taken as it is.
+/// Returns the WebSocket URL for a server's base URL: `http://host:8080` becomes `ws://host:8080/v1/ws`. A `ws` or
+/// `wss` URL is kept.
 #[must_use]
 pub fn websocket_url(base: &str) -> String {
     let base = base.trim_end_matches('/');

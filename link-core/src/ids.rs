@@ -1,4 +1,4 @@
-//! Identifiers that cross the wire.
+//! The identifiers used in the protocol: sequence numbers, users, subscriptions and roles.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,14 +6,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds from the Unix epoch to 2025-01-01T00:00:00Z, where sequence numbers begin.
+/// The epoch of sequence numbers, 2025-01-01T00:00:00Z, in milliseconds since the Unix epoch.
 pub const SEQ_EPOCH_MS: u64 = 1_735_689_600_000;
 
-/// Bits below the millisecond in a [`SeqId`]: 4,096 changes a millisecond before a group runs ahead of its clock.
+/// The number of counter bits below the millisecond in a [`SeqId`]. Beyond 4,096 changes per millisecond, sequence
+/// numbers run ahead of the clock.
 pub const SEQ_COUNTER_BITS: u32 = 12;
 
-/// Position of a change inside a group, strictly rising in commit order (I1). Stays below 2^53, so that JavaScript
-/// numbers hold it exactly, until the year 2094.
+/// A sequence number: the position of a change in its group's commit order.
+///
+/// Sequence numbers strictly increase (I1). They stay below 2^53 until the year 2094, so JavaScript numbers represent
+/// them exactly.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -21,22 +24,22 @@ pub const SEQ_COUNTER_BITS: u32 = 12;
 pub struct SeqId(pub u64);
 
 impl SeqId {
-    /// Before every change.
+    /// The position before every change.
     pub const ZERO: Self = Self(0);
 
-    /// The smallest sequence number of a change made at `unix_ms` (milliseconds since 1970).
+    /// Returns the smallest sequence number for a change at `unix_ms`, in milliseconds since the Unix epoch.
     #[must_use]
     pub const fn at_time(unix_ms: u64) -> Self {
         Self(unix_ms.saturating_sub(SEQ_EPOCH_MS) << SEQ_COUNTER_BITS)
     }
 
-    /// The number after `self` for a change made at `unix_ms`: rises even if the clock goes back.
+    /// Returns the next sequence number for a change at `unix_ms`. It increases even if the clock goes backwards.
     #[must_use]
     pub fn next(self, unix_ms: u64) -> Self {
         Self((self.0 + 1).max(Self::at_time(unix_ms).0))
     }
 
-    /// Milliseconds since 1970 at which the change was ordered.
+    /// Returns the time at which the change was sequenced, in milliseconds since the Unix epoch.
     #[must_use]
     pub const fn unix_ms(self) -> u64 {
         (self.0 >> SEQ_COUNTER_BITS) + SEQ_EPOCH_MS
@@ -49,16 +52,17 @@ impl fmt::Display for SeqId {
     }
 }
 
-/// Name of an account, which is also its id: unique for ever, also after the account was dropped.
+/// A user's name, which is also the user's id. It stays unique even after the user is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UserId(Arc<str>);
 
 impl UserId {
-    /// Longest user name in bytes.
+    /// The maximum length of a user name in bytes.
     pub const BYTES_MAX: usize = 128;
 
-    /// Accepts any text of 1 to 128 bytes without control characters, white space at an end, or a slash.
+    /// Validates a name. It must have 1 to 128 bytes, and no control characters, slashes, or leading or trailing
+    /// whitespace.
     pub fn new(name: impl AsRef<str>) -> Option<Self> {
         let name = name.as_ref();
         let sound = !name.is_empty()
@@ -82,21 +86,21 @@ impl fmt::Display for UserId {
     }
 }
 
-/// Name that a client gives a subscription, unique on its socket.
+/// A client-chosen subscription id, which is unique per connection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SubscriptionId(Arc<str>);
 
 impl SubscriptionId {
-    /// Longest id in bytes that the server takes.
+    /// The maximum length in bytes that the server accepts.
     pub const BYTES_MAX: usize = 256;
 
-    /// Takes any text: the server answers to what it refuses.
+    /// Wraps any string without validating it, so that the server can name an invalid id in its error.
     pub fn new(text: impl AsRef<str>) -> Self {
         Self(Arc::from(text.as_ref()))
     }
 
-    /// Neither empty nor too long.
+    /// Returns whether the id is neither empty nor too long.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         (1..=Self::BYTES_MAX).contains(&self.0.len())
@@ -114,7 +118,7 @@ impl fmt::Display for SubscriptionId {
     }
 }
 
-/// What an account may do, weakest first. The rights of each role are listed in the SQL reference.
+/// A user's role, from least to most privileged. The SQL reference lists the permissions of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -137,7 +141,7 @@ impl Role {
         }
     }
 
-    /// Manages namespaces, storages, users, jobs and the cluster.
+    /// Returns whether the role can manage namespaces, storages, users, jobs and the cluster.
     #[must_use]
     pub const fn is_admin(self) -> bool {
         matches!(self, Self::Dba | Self::System)
@@ -161,7 +165,7 @@ impl FromStr for Role {
     }
 }
 
-/// The text names no role.
+/// The error for a string that is not a role name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown role `{0}`: one of user, service, dba, system")]
 pub struct UnknownRole(pub String);

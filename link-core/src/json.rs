@@ -1,7 +1,7 @@
-//! Reads JSON without types: values in their order, objects field by field, and whole values as the text that they are.
+//! A minimal JSON reader and writer.
 //!
-//! What a client receives is read with this, so that rows stay text, and so that the code is small enough for a
-//! browser. Everything is checked, also what is passed over.
+//! Clients use it instead of serde so that rows stay unparsed text and the WebAssembly build stays small. The reader
+//! validates everything, including the values that it skips.
 
 mod object;
 
@@ -9,10 +9,10 @@ use std::borrow::Cow;
 
 pub use object::Object;
 
-// As deep as `serde_json` goes.
+// The same limit as `serde_json`'s.
 const DEPTH_MAX: usize = 128;
 
-/// The text is not JSON, or not what was expected.
+/// The error for text that is not JSON, or does not have the expected structure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{expected} expected at byte {at}")]
 pub struct JsonError {
@@ -21,15 +21,16 @@ pub struct JsonError {
     pub kind: JsonErrorKind,
 }
 
+/// The category of a [`JsonError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonErrorKind {
-    /// Not JSON at all.
+    /// The text is not valid JSON.
     Malformed,
-    /// JSON of another shape.
+    /// The text is valid JSON with an unexpected structure.
     Shape,
 }
 
-/// Where in a text one is.
+/// A pull parser over JSON text.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader<'a> {
     text: &'a str,
@@ -38,7 +39,7 @@ pub(crate) struct Reader<'a> {
 
 type Result<T> = std::result::Result<T, JsonError>;
 
-/// Checks that `text` is one JSON value, and returns it without the white space around it.
+/// Validates that `text` is a single JSON value, and returns it without surrounding whitespace.
 pub(crate) fn one_value(text: &str) -> Result<&str> {
     let mut reader = Reader::new(text);
     let value = reader.raw()?;
@@ -51,7 +52,7 @@ impl<'a> Reader<'a> {
         Self { text, at: 0 }
     }
 
-    /// Reads an object. `field` is given each name and must read the value.
+    /// Reads an object. `field` is called with each key and must consume its value.
     pub fn object(&mut self, field: &mut dyn FnMut(&str, &mut Self) -> Result<()>) -> Result<()> {
         self.open(b'{', "an object")?;
         if self.eat(b'}') {
@@ -68,7 +69,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads an array. `item` must read one.
+    /// Reads an array. `item` is called for each element and must consume it.
     pub fn array(&mut self, item: &mut dyn FnMut(&mut Self) -> Result<()>) -> Result<()> {
         self.open(b'[', "an array")?;
         if self.eat(b']') {
@@ -83,7 +84,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a string, copied only if it holds escapes.
+    /// Reads a string, which is copied only if it contains escapes.
     pub fn text(&mut self) -> Result<Cow<'a, str>> {
         if !self.is_text() {
             return Err(self.wrong("a string"));
@@ -93,7 +94,7 @@ impl<'a> Reader<'a> {
         if inner.contains('\\') {
             unescape(inner)
                 .map(Cow::Owned)
-                .ok_or_else(|| self.malformed("a string of whole characters"))
+                .ok_or_else(|| self.malformed("a valid Unicode string"))
         } else {
             Ok(Cow::Borrowed(inner))
         }
@@ -104,7 +105,7 @@ impl<'a> Reader<'a> {
     }
 
     pub fn unsigned(&mut self) -> Result<u64> {
-        self.parsed("a whole number")
+        self.parsed("an integer")
     }
 
     pub fn boolean(&mut self) -> Result<bool> {
@@ -120,7 +121,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads null, if it stands here.
+    /// Consumes a `null`, if one comes next.
     pub fn null(&mut self) -> bool {
         self.peek();
         let is_null = self.rest().starts_with(b"null");
@@ -130,7 +131,7 @@ impl<'a> Reader<'a> {
         is_null
     }
 
-    /// Passes over a value and returns its text.
+    /// Skips a value and returns its text.
     pub fn raw(&mut self) -> Result<&'a str> {
         self.peek();
         let begin = self.at;
@@ -152,7 +153,7 @@ impl<'a> Reader<'a> {
                 Some(b'"') => self.string()?,
                 _ => self.word()?,
             }
-            // A value has ended, and with it perhaps what it stands in.
+            // A value has ended, which may also close its enclosing brackets.
             loop {
                 let Some(closing) = open.closing() else {
                     return Ok(&self.text[begin..self.at]);
@@ -167,7 +168,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Nothing follows but white space.
+    /// Checks that only whitespace remains.
     pub fn end(&mut self) -> Result<()> {
         match self.peek() {
             None => Ok(()),
@@ -191,7 +192,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Passes over the name of a field and what follows it, if the innermost open bracket is that of an object.
+    /// Skips a key and its colon, if the innermost open bracket is an object's.
     fn name_of_field(&mut self, open: &Brackets) -> Result<()> {
         if open.closing() == Some(b'}') {
             if self.peek() != Some(b'"') {
@@ -214,7 +215,7 @@ impl<'a> Reader<'a> {
                     index += match bytes.get(index + 1) {
                         Some(b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't') => 2,
                         Some(b'u') if self.is_hex(index + 2) => 6,
-                        _ => return Err(self.malformed("an escape that JSON knows")),
+                        _ => return Err(self.malformed("a valid escape")),
                     }
                 }
                 _ => return Err(self.malformed("the end of a string")),
@@ -229,7 +230,7 @@ impl<'a> Reader<'a> {
         digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
     }
 
-    /// A number, true, false or null.
+    /// Skips a number, `true`, `false` or `null`.
     fn word(&mut self) -> Result<()> {
         let is_part =
             |byte: &&u8| matches!(byte, b'0'..=b'9' | b'a'..=b'z' | b'E' | b'+' | b'-' | b'.');
@@ -266,7 +267,7 @@ impl<'a> Reader<'a> {
         found
     }
 
-    /// The next byte that is no white space. Small and everywhere: calls would cost more than what is called.
+    /// Skips whitespace and returns the next byte. It is inlined because a call would cost more than its body.
     #[inline(always)]
     fn peek(&mut self) -> Option<u8> {
         loop {
@@ -283,7 +284,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Which brackets are open, the innermost in the lowest bit: 1 for an object.
+/// A bit stack of open brackets. The lowest bit is the innermost, and 1 means an object.
 #[derive(Default)]
 struct Brackets {
     objects: u128,
@@ -301,21 +302,21 @@ impl Brackets {
         self.depth -= 1;
     }
 
-    /// What closes the innermost one.
+    /// Returns the byte that closes the innermost bracket.
     fn closing(&self) -> Option<u8> {
         let is_object = self.objects & 1 == 1;
         (self.depth > 0).then_some(if is_object { b'}' } else { b']' })
     }
 }
 
-/// How many bytes stand for themselves in a string, before a quote, a backslash or a control character. Eight are looked
-/// at together: <https://graphics.stanford.edu/~seander/bithacks.html#ZeroInWord>.
+/// Counts the string bytes before the first quote, backslash or control character. It tests eight bytes at a time:
+/// <https://graphics.stanford.edu/~seander/bithacks.html#ZeroInWord>.
 fn plain(bytes: &[u8]) -> usize {
     const ONES: u64 = u64::MAX / 255;
     const HIGH: u64 = ONES << 7;
     const QUOTES: u64 = ONES * b'"' as u64;
     const BACKSLASHES: u64 = ONES * b'\\' as u64;
-    // The high bit of each byte below `bound`, of those that are below 128.
+    // Sets the high bit of each ASCII byte that is less than `bound`.
     const fn below(word: u64, bound: u64) -> u64 {
         word.wrapping_sub(ONES * bound) & !word & HIGH
     }
@@ -324,7 +325,7 @@ fn plain(bytes: &[u8]) -> usize {
         let word = u64::from_le_bytes(*word);
         let special = below(word, 0x20) | below(word ^ QUOTES, 1) | below(word ^ BACKSLASHES, 1);
         if special != 0 {
-            // Bits above the first may be wrong: the subtraction borrows.
+            // Only the lowest set bit is reliable, because the subtraction borrows.
             return index * 8 + special.trailing_zeros() as usize / 8;
         }
     }
@@ -332,7 +333,7 @@ fn plain(bytes: &[u8]) -> usize {
     words.len() * 8 + rest.iter().take_while(is_plain).count()
 }
 
-/// `-? (0 | [1-9][0-9]*) (. [0-9]+)? ([eE] [+-]? [0-9]+)?`
+/// Returns whether `word` matches `-? (0 | [1-9][0-9]*) (. [0-9]+)? ([eE] [+-]? [0-9]+)?`.
 fn is_number(word: &[u8]) -> bool {
     fn digits(word: &[u8]) -> (usize, &[u8]) {
         let count = word.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -361,7 +362,7 @@ fn is_number(word: &[u8]) -> bool {
     rest.is_empty()
 }
 
-/// None if a surrogate stands alone. The escapes are known to be sound.
+/// Decodes the escapes of a validated string. Returns `None` for an unpaired surrogate.
 fn unescape(inner: &str) -> Option<String> {
     let mut text = String::with_capacity(inner.len());
     let mut parts = inner.split('\\');
@@ -369,7 +370,7 @@ fn unescape(inner: &str) -> Option<String> {
     while let Some(part) = parts.next() {
         let mut rest = part.chars();
         match rest.next() {
-            // An escaped backslash: what follows it stands in the part after this.
+            // An empty part is an escaped backslash. The text after it is in the next part.
             None => {
                 text.push('\\');
                 text.push_str(parts.next().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! JSON that is kept as the text it came as.
+//! Validated JSON that is stored as text.
 
 use std::fmt;
 
@@ -8,28 +8,30 @@ use serde_json::value::RawValue;
 
 use crate::json::{JsonError, one_value};
 
-/// One JSON value as text, read when somebody asks. Equal to another if the texts are.
+/// A JSON value that is stored as text and parsed on demand. Two values are equal if their text is.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JsonText(Box<str>);
 
 impl JsonText {
-    /// Takes text that is one JSON value.
+    /// Validates and wraps `text`.
     ///
     /// # Errors
     ///
-    /// If it is not.
+    /// Fails unless `text` is a single JSON value.
     pub fn parse(text: &str) -> Result<Self, JsonError> {
         Ok(Self::checked(one_value(text)?))
     }
 
-    /// Takes text that was checked.
+    /// Wraps text that is already validated.
     pub(crate) fn checked(text: &str) -> Self {
         Self(Box::from(text))
     }
 
+    /// Serializes `value`.
+    ///
     /// # Panics
     ///
-    /// If the value's own `Serialize` fails, which that of plain data does not.
+    /// Panics if the value's `Serialize` implementation fails, which it never does for plain data.
     #[must_use]
     pub fn of(value: &impl Serialize) -> Self {
         let text = serde_json::to_string(value);

@@ -1,8 +1,10 @@
-//! The KalamDB protocol without I/O.
+//! A sans-I/O implementation of the KalamDB protocol. Applications should use the `kalam-link` crate instead.
 //!
-//! Everything a client and the server must agree on lives here: the value model, the HTTP messages, the error codes and
-//! where a SQL statement ends. Nothing in this crate opens a socket, reads a clock or draws a random number (I9), so the
-//! same code runs in the server, in native clients and, compiled to WASM, in browsers.
+//! This crate defines everything that clients and the server must agree on: values, HTTP and WebSocket messages, error
+//! codes and statement splitting. It also contains the client's state machine, [`session::Session`].
+//!
+//! The crate never opens a socket, reads a clock or generates a random number (I9). The same code therefore runs in the
+//! server, in native clients and, as WebAssembly, in browsers.
 
 pub mod auth;
 mod bytes_encoding;

@@ -1,7 +1,7 @@
-//! What a subscription's rows are after everything received so far.
+//! Maintains the current result of a subscription from its events.
 //!
-//! A load that makes earlier rows void is collected aside and takes their place when it is complete, so that a reader
-//! never sees half of it. The server keeps the window of a LIMIT: rows enter and leave it by its changes alone.
+//! A snapshot that replaces earlier rows is staged and swapped in when it is complete, so a reader never sees part of
+//! it. For a query with LIMIT, the server maintains the window and sends a change whenever a row enters or leaves it.
 
 mod change_log;
 mod row_set;
@@ -17,60 +17,60 @@ use crate::session::{Load, SubscriptionEvent};
 use crate::time::Millis;
 use crate::value::Field;
 
-/// The current rows of one subscription, in order: that of ORDER BY, then that of the key.
+/// The current rows of a subscription, sorted by ORDER BY and then by primary key.
 ///
-/// Rows are told apart by their key, or by `_seq` where there is none. Of a STREAM table each row ends when its time is
-/// over, and the newest row of each key is shown.
+/// Rows are identified by primary key, or by `_seq` if the table has none. For a STREAM table, only the newest row of
+/// each key is visible, and each row is removed when its TTL expires.
 #[derive(Clone, Debug, Default)]
 pub struct LiveRows {
     status: LiveStatus,
-    /// Whether the rows were ever complete.
+    /// Whether the rows have ever been complete.
     was_live: bool,
     rows: RowSet,
-    /// The rows of a load that will take the place of `rows`.
+    /// The snapshot that is being loaded to replace `rows`.
     staged: Option<RowSet>,
     clock: Option<ServerClock>,
     log: Log,
 }
 
-/// How far the rows are to be trusted.
+/// Whether the rows of a live query are complete and up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LiveStatus {
-    /// The first load is not complete.
+    /// The initial snapshot is still loading, so the rows are incomplete.
     #[default]
     Loading,
-    /// Complete up to the last change.
+    /// The rows are complete and up to date.
     Live,
-    /// Connected again; complete up to some moment in the past until the load ends.
+    /// The client is resuming or reloading. Until it finishes, the rows are complete but stale.
     CatchingUp,
-    /// Not connected; complete up to some moment in the past.
+    /// The client is disconnected. The rows are complete but may be stale.
     Offline,
-    /// Ended; these were the last rows.
+    /// The subscription has failed. The rows are its last known state.
     Failed,
 }
 
-/// Where a row stands among the others: compares as the rows do. Two rows never have the same.
+/// A row's unique sort key. Positions compare in the same order as their rows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(Arc<[u8]>);
 
 impl Position {
-    /// Compare as the positions do.
+    /// Returns bytes that compare in the same order as the positions.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 }
 
-/// A row that came, changed or went. One that moves goes from its old position first.
+/// An edit to the sorted rows. A row that moves is removed from its old position first.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RowChange {
-    /// The row stands here; one that stood here before is replaced.
+    /// Inserts the row at `position`, replacing any row that is there.
     Put { position: Position, row: Arc<Row> },
-    /// No row stands here any more.
+    /// Removes the row at `position`.
     Removed { position: Position },
 }
 
-/// The server's clock as it was when it acknowledged.
+/// The server's time at the acknowledgement, paired with the local time.
 #[derive(Clone, Copy, Debug)]
 struct ServerClock {
     unix_ms: u64,
@@ -93,7 +93,7 @@ impl LiveRows {
         Self::default()
     }
 
-    /// Takes an event of the subscription. Those that concern no rows change nothing.
+    /// Applies a subscription event. Pass every event, because those without rows update the status.
     pub fn apply(&mut self, event: SubscriptionEvent, now: Millis) {
         match event {
             SubscriptionEvent::Acknowledged { ack, load } => self.begin(&ack, load, now),
@@ -119,7 +119,7 @@ impl LiveRows {
                 self.status = LiveStatus::Live;
             }
             SubscriptionEvent::Resync { .. } => self.status = self.incomplete(),
-            // Rows that were never complete are those of no moment.
+            // Rows that were never complete are not a consistent snapshot, so they are still loading.
             SubscriptionEvent::Offline if !self.was_live => self.status = LiveStatus::Loading,
             SubscriptionEvent::Offline => self.status = LiveStatus::Offline,
             SubscriptionEvent::Ended(_) => self.status = LiveStatus::Failed,
@@ -128,7 +128,7 @@ impl LiveRows {
         self.expire(now);
     }
 
-    /// Forgets the rows at once: they were somebody else's.
+    /// Discards all rows immediately, for example because a different user has signed in.
     pub fn clear(&mut self) {
         let mut log = std::mem::take(&mut self.log);
         log.reset();
@@ -172,7 +172,7 @@ impl LiveRows {
         }
     }
 
-    /// Shows the rows of a complete load, and logs how they differ from those before.
+    /// Swaps in a complete snapshot, and logs its differences from the previous rows.
     fn replace(&mut self, staged: RowSet) {
         let before = std::mem::replace(&mut self.rows, staged);
         if before.plan() != self.rows.plan() {
@@ -196,12 +196,13 @@ impl LiveRows {
         }
     }
 
+    /// Returns whether the rows are complete and up to date.
     #[must_use]
     pub fn status(&self) -> LiveStatus {
         self.status
     }
 
-    /// The selected columns; empty before the first acknowledgement.
+    /// Returns the selected columns, which are empty until the first acknowledgement.
     #[must_use]
     pub fn schema(&self) -> &[Field] {
         &self.rows.plan().schema
@@ -217,31 +218,35 @@ impl LiveRows {
         self.len() == 0
     }
 
-    /// In order.
+    /// Returns the rows in order.
     pub fn rows(&self) -> impl DoubleEndedIterator<Item = (&Position, &Arc<Row>)> {
         self.rows.shown().iter()
     }
 
-    /// Rises with every change of the rows.
+    /// Returns a counter that increases whenever the rows change.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.log.version()
     }
 
-    /// What happened after `version`, in order. None: it is too long ago, or the columns are others; read all rows.
+    /// Returns the edits since `version`, in order.
+    ///
+    /// Returns `None` if `version` is too old or the columns have changed. In that case, read all [`rows`](Self::rows)
+    /// again.
     #[must_use]
     pub fn changes_since(&self, version: u64) -> Option<impl Iterator<Item = &RowChange>> {
         self.log.since(version)
     }
 
-    /// When the next row expires: call [`expire`](Self::expire) then. The session does this for the rows that it keeps.
+    /// Returns the time at which the next row expires. Call [`expire`](Self::expire) then, unless a session owns these
+    /// rows and does so itself.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Millis> {
         let clock = self.clock?;
         Some(clock.local(self.rows.next_expiry_unix_ms()?))
     }
 
-    /// Removes the rows whose time is over.
+    /// Removes the rows whose TTL has expired.
     pub fn expire(&mut self, now: Millis) {
         let Some(clock) = self.clock else {
             return;

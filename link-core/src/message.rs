@@ -1,7 +1,7 @@
-//! The messages of the WebSocket, one variant each. Rows are objects keyed by column.
+//! The messages of the WebSocket protocol. Rows are objects keyed by column name.
 //!
-//! What a peer does not know it ignores: unknown fields are skipped, and open lists (error codes, reasons, features) have
-//! an `Unknown` that stands for what a newer peer says.
+//! The protocol is forward compatible. Unknown fields are skipped, and extensible enums (error codes, reasons and
+//! features) have an `Unknown` variant for values from a newer peer.
 
 mod client;
 mod params;
@@ -23,19 +23,19 @@ pub use server::{
 
 use crate::ids::SeqId;
 
-/// How messages are written after authentication.
+/// The encoding of WebSocket messages after authentication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Serialization {
-    /// Text frames.
+    /// JSON in text frames.
     #[default]
     Json,
-    /// Binary frames of MessagePack maps.
+    /// MessagePack maps in binary frames.
     Msgpack,
 }
 
 impl Serialization {
-    /// The name on the wire.
+    /// Returns the wire name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -45,18 +45,18 @@ impl Serialization {
     }
 }
 
-/// Whether the server may compress what it sends.
+/// The compression that the server may apply to its messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Compression {
     #[default]
     None,
-    /// Frames of 512 bytes and more, when that makes them smaller; always binary frames.
+    /// Messages of 512 bytes or more are compressed if that makes them smaller. They are sent as binary frames.
     Gzip,
 }
 
 impl Compression {
-    /// The name on the wire.
+    /// Returns the wire name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -66,28 +66,28 @@ impl Compression {
     }
 }
 
-/// What a client understands beyond the first generation. The server sends a new kind of message or field only to a
-/// client that named its feature.
+/// An optional protocol extension. The server sends a feature's messages and fields only to clients that request it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Feature {
-    /// `resync` messages. Without it the subscription ends with `SUBSCRIPTION_FAILED` instead.
+    /// `resync` messages. Without this feature, the subscription fails with `SUBSCRIPTION_FAILED` instead.
     Resync,
-    /// `auth_expiring` messages. Without it the socket outlives its token while the account is unchanged.
+    /// `auth_expiring` messages. Without this feature, the connection outlives its token as long as the account is
+    /// unchanged.
     AuthExpiring,
     /// `pong` messages.
     Pong,
-    /// `seq`, `old_seq` and `reason` in `change`.
+    /// The fields `seq`, `old_seq` and `reason` in `change` messages.
     Seq,
-    /// `more` in `change`, and `commit` messages: they say which changes belong together.
+    /// The field `more` in `change` messages, and `commit` messages, which mark commit boundaries.
     Commits,
-    /// Named by a newer client.
+    /// An unknown feature from a newer peer.
     #[serde(other)]
     Unknown,
 }
 
 impl Feature {
-    /// The name on the wire.
+    /// Returns the wire name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -101,7 +101,7 @@ impl Feature {
     }
 }
 
-/// How two peers talk: asked for by the client, confirmed in `auth_success`.
+/// The protocol options of a connection. The client requests them, and the server confirms them in `auth_success`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protocol {
     #[serde(default)]
@@ -113,13 +113,14 @@ pub struct Protocol {
 }
 
 impl Protocol {
+    /// Returns whether `feature` is enabled.
     #[must_use]
     pub fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }
 }
 
-/// How far a load has come.
+/// The progress of loading a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BatchStatus {
@@ -127,25 +128,26 @@ pub enum BatchStatus {
     Loading,
     /// A later batch, with more to come.
     LoadingBatch,
-    /// The last batch; changes follow.
+    /// The last batch. Changes follow it.
     Ready,
 }
 
-/// Where a batch stands in a load.
+/// The pagination state that accompanies each batch of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchControl {
-    /// From 0.
+    /// The 0-based batch number.
     pub batch_num: u32,
-    /// Whether the client should ask for another batch.
+    /// Whether the client should request another batch.
     pub has_more: bool,
     pub status: BatchStatus,
-    /// Everything up to here has been sent. Of the last batch: the seq of the snapshot. None where that is not known:
-    /// in the acknowledgement of a load, and in rows that are not in seq order.
+    /// The sequence number up to which everything has been sent. In the last batch, it is that of the snapshot.
+    ///
+    /// It is `None` in an acknowledgement that precedes batches, and in batches that are not in sequence order.
     pub last_seq_id: Option<SeqId>,
 }
 
 impl BatchControl {
-    /// The status follows from the position and from whether there is more.
+    /// Creates the state of a batch, deriving its status from `batch_num` and `has_more`.
     #[must_use]
     pub const fn new(batch_num: u32, has_more: bool, last_seq_id: Option<SeqId>) -> Self {
         Self {

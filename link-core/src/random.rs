@@ -1,5 +1,6 @@
-//! Numbers that look random and follow from a seed (I9): SplitMix64, good enough for delays and tests.
+//! A seeded pseudo-random generator (I9). SplitMix64 is good enough for backoff jitter and tests.
 
+/// The state of a SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
@@ -16,7 +17,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// From 0 to `most`.
+    /// Returns a number from 0 to `most` inclusive.
     pub(crate) fn up_to(&mut self, most: u64) -> u64 {
         match most.checked_add(1) {
             Some(count) => self.next() % count,

@@ -1,7 +1,8 @@
-//! One logical connection that survives reconnects: authentication, subscriptions, queries, heartbeat and backoff.
+//! The client's protocol state machine: one logical connection that survives reconnects. It handles authentication,
+//! subscriptions, queries, the heartbeat and backoff.
 //!
-//! A driver owns sockets, timers and credentials and makes no decisions. It feeds one [`Input`] and then drains
-//! [`Session::poll_output`] until [`Output::Wait`]:
+//! A session performs no I/O. A driver owns the sockets, timers and credentials, and makes no protocol decisions. It
+//! passes each event to [`Session::handle_input`], and then drains [`Session::poll_output`] until [`Output::Wait`]:
 //!
 //! ```text
 //! session.handle_input(input, now);
@@ -13,7 +14,7 @@
 //! }
 //! ```
 //!
-//! The states, their transitions and what a connection may rely on are described in `docs/api/websocket.md`.
+//! `docs/api/websocket.md` describes the states, their transitions and the protocol's guarantees.
 
 mod backoff;
 mod heartbeat;
@@ -48,44 +49,46 @@ use queries::Queries;
 use state_machine::{Link, LinkMemory};
 use wire_ids::WireNames;
 
-/// Subscriptions of one session, ended ones with rows included.
+/// The maximum number of subscriptions in a session, including failed ones whose rows are still kept.
 pub const SUBSCRIPTIONS_MAX: usize = 1_000;
 
-/// Queries of one session that have no answer yet.
+/// The maximum number of pending queries in a session.
 pub const QUERIES_MAX: usize = 1_000;
 
-/// Longest id of a subscription; the session may add to it on the wire.
+/// The maximum length of a subscription id. The session may add a suffix to it on the wire.
 pub const NAME_BYTES_MAX: usize = 200;
 
-/// Longest message that a session sends: what the server takes by default.
+/// The maximum size of a message that a session sends, which matches the server's default limit.
 pub const MESSAGE_BYTES_MAX: usize = 1_000_000;
 
-/// Close code with which the server ends a connection whose token has ended.
+/// The close code that the server sends when a connection's token has expired.
 pub const CLOSE_EXPIRED: u16 = 4401;
 
-/// Which socket: rises with each dial, so that nothing from an older one is taken for the newer.
+/// The id of one connection attempt. It increases with each attempt, so that late events from an old socket are
+/// ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// Where the link stands.
+/// The state of a session's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LinkState {
     /// Not started, or disconnected by the application.
     Offline,
     /// Waiting for credentials.
     Asking,
-    /// Waiting for a socket.
+    /// Waiting for the socket to open.
     Opening,
     /// Waiting for the server to accept the credentials.
     Authenticating,
+    /// Open and authenticated.
     Ready,
-    /// Waiting before the next try.
+    /// Waiting before the next connection attempt.
     Backoff,
-    /// Failed.
+    /// Failed, with no further attempts until [`Input::Connect`].
     Closed,
 }
 
-/// A client's side of the protocol.
+/// The client's protocol state machine. See the [module documentation](self) for how to drive it.
 #[derive(Debug)]
 pub struct Session {
     options: SessionOptions,
@@ -95,13 +98,15 @@ pub struct Session {
     subscriptions: SortedMap<SubscriptionId, Subscription>,
     wire_names: WireNames,
     queries: Queries,
-    /// What one input leads to. Bounded, since the driver drains it before the next.
+    /// The outputs of the last input. The queue is bounded because the driver drains it before the next input.
     outputs: VecDeque<Output>,
 }
 
 impl Session {
-    /// `seed` decides the delays between tries: take it from a random source, so that many clients which lost the same
-    /// server do not come back at once.
+    /// Creates a disconnected session.
+    ///
+    /// `seed` determines the backoff jitter. Take it from a random source, so that clients that lost the same server do
+    /// not all reconnect at the same time.
     #[must_use]
     pub fn new(options: SessionOptions, seed: u64) -> Self {
         Self {
@@ -116,7 +121,7 @@ impl Session {
         }
     }
 
-    /// Feeds one event. Drain [`poll_output`](Self::poll_output) until `Wait` before the next call.
+    /// Handles one event. Drain [`poll_output`](Self::poll_output) until it returns `Wait` before calling this again.
     pub fn handle_input(&mut self, input: Input, now: Millis) {
         match input {
             Input::Connect => self.connect(),
@@ -135,7 +140,7 @@ impl Session {
             Input::Frame { connection, frame } if self.is_current(connection) => {
                 self.frame(&frame, now);
             }
-            // From a socket that the session has done with.
+            // Ignore late events from an earlier socket.
             Input::Opened { .. }
             | Input::Failed { .. }
             | Input::Closed { .. }
@@ -158,18 +163,18 @@ impl Session {
         }
     }
 
-    /// Changes how a lost connection is sought again. A wait that has begun stays as long as it is.
+    /// Changes the reconnect backoff. A delay that has already started is not affected.
     pub fn set_backoff(&mut self, options: BackoffOptions) {
         self.options.backoff = options;
         self.memory.backoff.set_options(options);
     }
 
-    /// Requests this form of BYTES values from the next connection on. Older servers send arrays regardless.
+    /// Requests this encoding of BYTES values, starting with the next connection. Older servers always send arrays.
     pub fn set_bytes_encoding(&mut self, bytes: BytesEncoding) {
         self.bytes = bytes;
     }
 
-    /// The next thing to do. `Wait` means there is nothing else.
+    /// Returns the driver's next action, or [`Output::Wait`] if there is none.
     pub fn poll_output(&mut self, now: Millis) -> Output {
         self.outputs
             .pop_front()
@@ -184,25 +189,29 @@ impl Session {
         self.link.deadline().into_iter().chain(expiries).min()
     }
 
+    /// Returns the state of the connection.
     #[must_use]
     pub fn state(&self) -> LinkState {
         self.link.state()
     }
 
-    /// Rows of a subscription with [`Delivery::Rows`]; after it ended, its last ones until `Unsubscribe`.
+    /// Returns the rows of a subscription with [`Delivery::Rows`]. A failed subscription keeps its last rows until
+    /// [`Input::Unsubscribe`].
     #[must_use]
     pub fn rows(&self, id: &SubscriptionId) -> Option<&LiveRows> {
         self.subscriptions.get(id)?.rows()
     }
 
-    /// Where another subscription to the same query goes on: everything up to there was received, which is not so for the
-    /// highest seq that came. None before the first rows, and for a query with LIMIT.
+    /// Returns the sequence number from which a new subscription to the same query can resume.
+    ///
+    /// Everything up to this point has been received, which is not always true of the highest sequence number seen.
+    /// Returns `None` before the first rows arrive, and for a query with LIMIT.
     #[must_use]
     pub fn resume_point(&self, id: &SubscriptionId) -> Option<SeqId> {
         self.subscriptions.get(id)?.resume_point()
     }
 
-    /// Whether `connection` is the socket in use.
+    /// Returns whether `connection` is the current socket.
     fn is_current(&self, connection: ConnectionId) -> bool {
         self.memory.connection == connection && self.link.has_socket()
     }

@@ -1,20 +1,20 @@
-//! A map in the order of its keys, in a tenth of the code that `BTreeMap` compiles to: what browsers download counts.
+//! An ordered map that compiles to a tenth of the code of `BTreeMap`, which keeps the browser download small.
 //!
-//! Entries stand in chunks. Finding one is two binary searches; inserting and removing move at most a chunk, and now
-//! and then the list of chunks.
+//! Entries are stored in chunks. A lookup is two binary searches. An insertion or removal shifts at most one chunk, and
+//! occasionally the list of chunks.
 
-// Half of it is moved by an insertion on average, which stays below what finding the place costs.
+// An insertion shifts half a chunk on average, which at this size costs less than the search.
 const CHUNK_ENTRIES_MAX: usize = 256;
 
-/// Keys in order, each once.
+/// A map whose entries are sorted by key.
 #[derive(Clone, Debug)]
 pub(crate) struct SortedMap<K, V> {
-    /// None is empty.
+    /// The sorted chunks. None of them is empty.
     chunks: Vec<Vec<(K, V)>>,
     len: usize,
 }
 
-/// Where a key is, or where it would be.
+/// The position of a key, or the position at which it would be inserted.
 #[derive(Clone, Copy)]
 struct Place {
     chunk: usize,
@@ -53,7 +53,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         self.find(key).is_ok()
     }
 
-    /// Returns the value that stood there.
+    /// Inserts an entry and returns the key's previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let place = match self.find(&key) {
             Ok(place) => {
@@ -69,7 +69,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         };
         chunk.insert(place.index, (key, value));
         if chunk.len() > CHUNK_ENTRIES_MAX {
-            // Rows often come in order: a chunk to which all are appended is left full.
+            // Rows often arrive in order, so a chunk that overflows by an append is left full.
             let half = match place.index + 1 == chunk.len() {
                 true => CHUNK_ENTRIES_MAX,
                 false => CHUNK_ENTRIES_MAX / 2,
@@ -119,7 +119,7 @@ impl<K: Ord, V> SortedMap<K, V> {
     }
 
     fn find(&self, key: &K) -> Result<Place, Place> {
-        // The last chunk that does not begin after the key.
+        // Find the last chunk whose first key is not greater than `key`.
         let after = self.chunks.partition_point(|chunk| chunk[0].0 <= *key);
         let chunk = after.saturating_sub(1);
         let entries = self.chunks.get(chunk).map_or(&[][..], Vec::as_slice);

@@ -1,34 +1,34 @@
-//! Where a SQL statement ends: text is cut at each `;` that is not inside a string, a quoted name or a comment. And what
-//! its pieces are, for those who colour or complete it.
+//! A SQL lexer that splits text into statements, and into pieces for syntax highlighting and completion.
 //!
-//! Lexical only: whether a statement makes sense is the server's affair. The rules are those of the server's tokenizer:
-//! `'…''…'`, `E'…\'…'`, `X'…'`, `"…""…"`, `$tag$…$tag$`, `-- …` and nested `/* … */`.
+//! A statement ends at a `;` outside strings, quoted names and comments. The lexer does not validate statements. It
+//! follows the server's tokenizer, and recognizes `'…''…'`, `E'…\'…'`, `X'…'`, `"…""…"`, `$tag$…$tag$`, `-- …` and
+//! nested `/* … */`.
 
 use std::str::Chars;
 
-/// One statement of a longer text.
+/// One statement within a SQL text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Statement<'a> {
-    /// From the first to the last character that is neither white space nor comment, without the `;`.
+    /// The statement, without surrounding whitespace, comments and the `;`.
     pub text: &'a str,
-    /// Where `text` begins in the whole, in bytes.
+    /// The byte offset of `text` in the input.
     pub start: usize,
-    /// Bytes of `text` outside strings, quoted names and comments: what a parser has to work on.
+    /// The bytes of `text` outside strings, quoted names and comments, which measures the parser's work.
     pub code_bytes: usize,
     pub ending: Ending,
 }
 
-/// How a statement ends.
+/// The way in which a statement is terminated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
     Semicolon,
-    /// The text is over. A server takes that for the end, a terminal waits for more.
+    /// The input ends without a `;`. The server accepts this, whereas a shell waits for more input.
     EndOfText,
-    /// The text is over inside something that must be closed; `text` then reaches to the end of the whole.
+    /// The input ends inside an unclosed string, name or comment. `text` then extends to the end of the input.
     Inside(Open),
 }
 
-/// What can be open at the end of a text.
+/// A construct that is unclosed at the end of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
     String,
@@ -37,7 +37,7 @@ pub enum Open {
     Comment,
 }
 
-/// Cuts `text` into statements, without those that are empty.
+/// Splits `text` into statements, skipping empty ones.
 #[must_use]
 pub fn split(text: &str) -> Statements<'_> {
     Statements {
@@ -45,13 +45,14 @@ pub fn split(text: &str) -> Statements<'_> {
     }
 }
 
-/// Whether every statement of `text` is closed by a `;`, so that a terminal may send it. True for an empty text.
+/// Returns whether every statement in `text` ends with a `;`, so that a shell can send it. Empty text is complete.
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
     split(text).all(|statement| statement.ending == Ending::Semicolon)
 }
 
-/// The only statement of `text`, if parentheses around it hold it: it leaves nothing open, and closes none but its own.
+/// Returns the only statement in `text`, if it can safely be wrapped in parentheses: it has balanced parentheses and no
+/// unclosed string, name or comment.
 #[must_use]
 pub fn enclosable(text: &str) -> Option<&str> {
     let mut statements = split(text);
@@ -70,13 +71,14 @@ pub fn enclosable(text: &str) -> Option<&str> {
     (depth == 0).then_some(statement.text)
 }
 
-/// The number of a piece that is a parameter: 1 for `$1`.
+/// Returns the number of a parameter piece, such as 1 for `$1`.
 #[must_use]
 pub fn parameter_number(piece: &str) -> Option<usize> {
     piece.strip_prefix('$')?.parse().ok()
 }
 
-/// The text for a request in which `before` parameters precede its own. `None` unless its highest is number `count`.
+/// Adds `before` to the number of every parameter, for combining statements into one request. Returns `None` unless the
+/// highest parameter is `count`.
 #[must_use]
 pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
     let (mut written, mut highest) = (String::new(), 0);
@@ -92,7 +94,7 @@ pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
     (highest == count).then_some(written)
 }
 
-/// Where the name of a live query's table begins, if it has no namespace.
+/// Returns the byte offset of a live query's table name, if that name has no namespace.
 #[must_use]
 pub fn bare_table(text: &str) -> Option<usize> {
     let is = |piece: &str, word| piece.eq_ignore_ascii_case(word);
@@ -102,7 +104,7 @@ pub fn bare_table(text: &str) -> Option<usize> {
             if name.is_some() {
                 return name.filter(|_| piece != ".");
             }
-            // What is selected are plain columns, so no other FROM comes first.
+            // A live query selects only plain columns, so the first FROM introduces its table.
             if (is(before[1], "FROM") && before[0] != ".")
                 || (is(before[0], "SUBSCRIBE") && is(before[1], "TO") && !is(piece, "SELECT"))
             {
@@ -115,7 +117,7 @@ pub fn bare_table(text: &str) -> Option<usize> {
     name
 }
 
-/// Line and column of a byte position, both from 1, the column in characters.
+/// Converts a byte offset to a 1-based line and column. The column counts characters.
 #[must_use]
 pub fn line_and_column(text: &str, position: usize) -> (u64, u64) {
     let before = text.get(..position).unwrap_or(text);
@@ -129,7 +131,7 @@ pub fn line_and_column(text: &str, position: usize) -> (u64, u64) {
     (line as u64, column as u64)
 }
 
-/// Iterator of [`split`].
+/// The iterator that [`split`] returns.
 #[derive(Clone, Debug)]
 pub struct Statements<'a> {
     lexer: Lexer<'a>,
@@ -170,25 +172,25 @@ impl<'a> Iterator for Statements<'a> {
     }
 }
 
-/// What a piece of SQL text is.
+/// The kind of a lexical piece of SQL text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// One character of white space.
+    /// One whitespace character.
     Space,
     Comment,
     Semicolon,
-    /// A keyword or a name without quotes.
+    /// A keyword or an unquoted name.
     Word,
-    /// A parameter (`$1`), or one other character: a digit, an operator.
+    /// A parameter such as `$1`, or any other single character, such as a digit or an operator.
     Symbol,
-    /// `'…'` and its relatives, or a dollar string.
+    /// A single-quoted or dollar-quoted string.
     String,
     QuotedName,
-    /// Reaches to the end of the text.
+    /// An unclosed construct, which extends to the end of the text.
     Unclosed(Open),
 }
 
-/// Cuts `text` into all its pieces, in order and without gaps.
+/// Splits `text` into lexical pieces. Concatenated, they reproduce `text` exactly.
 pub fn pieces(text: &str) -> impl Iterator<Item = (Piece, &str)> {
     let mut lexer = Lexer { text, at: 0 };
     std::iter::from_fn(move || {
@@ -198,10 +200,11 @@ pub fn pieces(text: &str) -> impl Iterator<Item = (Piece, &str)> {
     })
 }
 
+/// A cursor that yields one piece at a time.
 #[derive(Clone, Debug)]
 struct Lexer<'a> {
     text: &'a str,
-    /// Always at a character boundary.
+    /// The byte offset, which is always at a character boundary.
     at: usize,
 }
 
@@ -239,7 +242,7 @@ impl<'a> Lexer<'a> {
         })
     }
 
-    /// A word, or a string that a word of one letter introduces. `chars` is after the first letter.
+    /// Reads a word, or a string with a one-letter prefix. `chars` is positioned after the first letter.
     fn word(&mut self, chars: Chars<'_>) -> Piece {
         let rest = self.rest();
         let tail = chars.as_str();
@@ -251,7 +254,7 @@ impl<'a> Lexer<'a> {
         Piece::Word
     }
 
-    /// Stands at the opening quote.
+    /// Reads a string or quoted name, starting at the opening quote.
     fn quoted(&mut self, quote: char, escape: Escape, open: Open) -> Piece {
         let bytes = self.text.as_bytes();
         let mut at = self.at + 1;
@@ -274,7 +277,7 @@ impl<'a> Lexer<'a> {
         Piece::Unclosed(open)
     }
 
-    /// `$1`, `$$ … $$` or `$tag$ … $tag$`.
+    /// Reads `$1`, `$$ … $$` or `$tag$ … $tag$`.
     fn dollar(&mut self) -> Piece {
         let rest = self.rest();
         let tag = rest[1..]
@@ -293,7 +296,7 @@ impl<'a> Lexer<'a> {
         Piece::String
     }
 
-    /// Stands at `/*`. Comments nest.
+    /// Reads a block comment, which may be nested, starting at `/*`.
     fn comment(&mut self) -> Piece {
         let bytes = self.text.as_bytes();
         let mut at = self.at + 2;
@@ -320,11 +323,12 @@ impl<'a> Lexer<'a> {
     }
 }
 
+/// The escape syntax of a quoted piece.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Escape {
-    /// Only a doubled quote stands for itself.
+    /// A quote is escaped by doubling it.
     Doubled,
-    /// A backslash takes the next character along as well.
+    /// In addition, a backslash escapes the next character.
     Backslash,
 }
 

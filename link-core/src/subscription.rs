@@ -1,11 +1,11 @@
-//! One live query on the client: how far it is loaded, where it resumes, and which changes it has seen.
+//! The client-side state of one live query: its loading progress, its resume point, and deduplication of changes.
 //!
-//! The resume point says: everything up to here was received. It rises
+//! Everything up to the resume point has been received. It advances:
 //!
-//! - with each batch of a load in `_seq` order, and of every resumed load;
-//! - with the last batch of a load in another order;
-//! - with each change once the load is complete. The deletes that come during a resumed load do not move it: rows of
-//!   the same stretch are still to come, in the batch that ends it.
+//! - with each batch of a load in `_seq` order, which includes every resumed load;
+//! - with the last batch of a load in any other order;
+//! - with each change after the load is complete. Deletes during a resumed load do not advance it, because rows from
+//!   the same range of sequence numbers are still to come in the next batch.
 
 mod kept_rows;
 
@@ -19,66 +19,67 @@ use crate::session::{Delivery, Load, Subscribe, SubscriptionError, SubscriptionE
 use crate::time::Millis;
 use kept_rows::KeptRows;
 
-/// A subscription, across connections.
+/// The state of a subscription, which outlives connections.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     request: Subscribe,
     state: State,
-    /// None: only a whole load helps.
+    /// The resume point. `None` means that a full snapshot is needed.
     resume: Option<SeqId>,
     order: LoadOrder,
     gate: Gate,
     rows: Option<KeptRows>,
-    /// What the application is to be told, in order.
+    /// The events that the application has not received yet, in order.
     events: Vec<SubscriptionEvent>,
 }
 
+/// Whether a subscription is attached to a connection.
 #[derive(Debug)]
 enum State {
-    /// Not on a connection.
+    /// Waiting for a connection.
     Pending,
     Attached {
         wire: SubscriptionId,
         stage: Stage,
     },
-    /// Over. Its rows can still be read.
+    /// Failed. Its rows can still be read.
     Closed,
 }
 
-/// How far it is on its connection.
+/// The progress of a subscription on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Not acknowledged. What comes before the acknowledgement is void.
+    /// Not acknowledged yet. Messages that arrive before the acknowledgement are ignored.
     Requested(Load),
     Loading(Load),
     Live,
 }
 
-/// In which order the rows of a whole load come, which decides whether a part of it is worth anything.
+/// The order of a snapshot's rows, which determines whether a partial snapshot can be resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LoadOrder {
     Seq,
-    /// ORDER BY: only the whole is.
+    /// ORDER BY: it can be resumed only once it is complete.
     Other,
-    /// LIMIT: the server keeps the window as long as the connection lasts.
+    /// LIMIT: the server maintains the window per connection, so it can never be resumed.
     Window,
 }
 
-/// Whether the application wants more of a load.
+/// The flow control state for snapshot batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
     Open,
     Paused,
-    /// The server waits for `next_batch` with this seq.
+    /// Paused while the server waits for `next_batch` with this sequence number.
     Owing(Option<SeqId>),
 }
 
-/// What the server of this connection promises about `seq`.
+/// Whether the connected server sends sequence numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SeqSupport {
-    /// Each change has one, and loads can be resumed.
+    /// Every change has one, and loads can be resumed.
     Full,
-    /// First generation: every connection loads afresh.
+    /// A first-generation server: every connection loads a new snapshot.
     None,
 }
 
@@ -114,7 +115,8 @@ impl Subscription {
         self.rows.as_ref().map(|kept| &kept.rows)
     }
 
-    /// Everything up to here was received. None: nothing was, or it cannot be gone on with.
+    /// Returns the sequence number up to which everything was received, or `None` if the subscription cannot be
+    /// resumed.
     pub(crate) fn resume_point(&self) -> Option<SeqId> {
         match self.order {
             LoadOrder::Window => None,
@@ -124,11 +126,11 @@ impl Subscription {
 
     fn forget_resume_point(&mut self) {
         self.resume = None;
-        // Where the application wanted to go on is void too.
+        // The application's own starting point is invalid too.
         self.request.options.from = None;
     }
 
-    /// The same query means other rows from here on: those of another user.
+    /// Discards the resume point and the rows, because the query returns other rows for the new user.
     pub(crate) fn change_user(&mut self) {
         self.forget_resume_point();
         if let Some(kept) = &mut self.rows {
@@ -136,7 +138,7 @@ impl Subscription {
         }
     }
 
-    /// The message that begins it, or goes on with it, on a new connection.
+    /// Attaches to a new connection, and returns the message that starts or resumes the subscription.
     pub(crate) fn attach(
         &mut self,
         wire: SubscriptionId,
@@ -150,7 +152,7 @@ impl Subscription {
             None => Load::Fresh,
             Some(_) => Load::Resumed,
         };
-        // `last_rows` counts if the server cannot go on from there.
+        // `last_rows` stays, and applies if the server cannot resume.
         let options = SubscribeOptions {
             from,
             ..self.request.options
@@ -164,7 +166,7 @@ impl Subscription {
         }
     }
 
-    /// The message as it would be on the wire, for its size.
+    /// Builds the subscription request. It is also used to check the message size in advance.
     pub(crate) fn message(
         &self,
         wire: SubscriptionId,
@@ -178,13 +180,13 @@ impl Subscription {
         }
     }
 
-    /// The connection is gone.
+    /// Detaches from a lost connection.
     pub(crate) fn detach(&mut self, now: Millis) {
         if !matches!(self.state, State::Attached { .. }) {
             return;
         }
         self.state = State::Pending;
-        // The next connection has a load of its own.
+        // Drop any deferred batch request, because the next connection starts its own load.
         if self.gate != Gate::Open {
             self.gate = Gate::Paused;
         }
@@ -197,7 +199,7 @@ impl Subscription {
         };
         let load = match *stage {
             Stage::Requested(load) => load,
-            // The server began anew without being asked.
+            // The server has restarted the subscription on its own.
             Stage::Loading(_) | Stage::Live => Load::Fresh,
         };
         *stage = Stage::Loading(load);
@@ -216,7 +218,7 @@ impl Subscription {
         }
     }
 
-    /// The message that asks for more, if more is wanted.
+    /// Handles a batch. Returns the request for the next one, unless the load is complete or paused.
     pub(crate) fn on_batch(
         &mut self,
         rows: Vec<Row>,
@@ -267,8 +269,8 @@ impl Subscription {
         if matches!(stage, Stage::Requested(_)) {
             return;
         }
-        // One commit may move several rows in and out of a window, all with its seq. A window is never resumed, so
-        // nothing comes twice.
+        // Skip deduplication for a window. One commit may move several rows in and out of it with the same sequence
+        // number, and it is never resumed, so it has no duplicates.
         if seq == SeqSupport::Full && self.order != LoadOrder::Window && change.seq.is_some() {
             if change.seq <= self.resume {
                 return;
@@ -280,7 +282,7 @@ impl Subscription {
         self.deliver(SubscriptionEvent::Change(change), now);
     }
 
-    /// The changes so far are whole commits.
+    /// Marks the end of a commit.
     pub(crate) fn on_commit(&mut self, now: Millis) {
         if let Some(kept) = &mut self.rows {
             kept.end_commit(now);
@@ -310,7 +312,7 @@ impl Subscription {
         }
     }
 
-    /// The message that was held back.
+    /// Continues a paused load. Returns the batch request that was deferred, if any.
     pub(crate) fn unpause(&mut self) -> Option<ClientMessage<Params>> {
         let gate = std::mem::replace(&mut self.gate, Gate::Open);
         match (gate, self.wire()) {
@@ -322,7 +324,7 @@ impl Subscription {
         }
     }
 
-    /// When a row that the session keeps expires.
+    /// Returns the time at which the next of the session's rows expires.
     pub(crate) fn next_expiry(&self) -> Option<Millis> {
         self.rows()?.next_expiry()
     }
@@ -347,7 +349,7 @@ impl Subscription {
         kept.take(event, now);
     }
 
-    /// What the application should be told about what happened since the last call.
+    /// Returns the events since the last call.
     pub(crate) fn take_events(&mut self) -> Vec<SubscriptionEvent> {
         let mut events = std::mem::take(&mut self.events);
         if self.rows.as_mut().is_some_and(KeptRows::has_news) {

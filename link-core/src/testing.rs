@@ -1,7 +1,7 @@
-//! A link in memory between a [`Session`] and any peer, on a virtual clock, with delays and cuts that follow from a seed.
+//! A simulated network between a [`Session`] and a peer, with a virtual clock and seeded delays and disconnections.
 //!
-//! Frames of one connection arrive in order and whole, or not at all. A cut loses what is in flight; either side may
-//! learn of it late, so that the peer can still hold an old connection while a new one is in use.
+//! The frames of a connection arrive whole and in order, or not at all. A disconnection loses the frames in flight.
+//! Either side may notice it late, so the peer can still hold an old connection while a new one is in use.
 
 mod faults;
 
@@ -15,52 +15,53 @@ use crate::random::Random;
 use crate::session::{ConnectionId, Dial, Input, LinkState, Output, Session, SessionEvent};
 use crate::time::Millis;
 
-// A test that needs more steps between two points in time goes round in circles.
+// A test that takes more steps than this without finishing is in an infinite loop.
 const STEPS_MAX: usize = 1_000_000;
 
-/// The other end: the server, or what stands for it. Connections have the session's numbers.
+/// The other end of a [`Wire`]: a server, or a model of one. It sees the session's connection ids.
 pub trait Peer {
     fn opened(&mut self, connection: ConnectionId, now: Millis);
     fn frame(&mut self, connection: ConnectionId, frame: Frame, now: Millis);
-    /// The client closed, or the peer learned of a cut. Nothing more is taken for this connection.
+    /// Called when the client has closed the connection, or the peer notices that it is broken. No more frames follow.
     fn closed(&mut self, connection: ConnectionId, now: Millis);
-    /// What the peer sends on this connection, in order. Called until it is empty.
+    /// Returns the peer's next outputs on this connection, in order. It is called until it returns none.
     fn poll(&mut self, connection: ConnectionId, now: Millis) -> Vec<PeerOutput>;
-    /// When the peer wants to be polled although nothing arrived.
+    /// Returns the time at which the peer needs to be polled even if nothing arrives.
     fn deadline(&self) -> Option<Millis> {
         None
     }
 }
 
-/// What a peer does.
+/// An action of a peer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerOutput {
     Frame(Frame),
     Close { code: u16, reason: String },
 }
 
-/// A session, its peer, and what is between them.
+/// A session and a peer, connected by a simulated network.
 #[derive(Debug)]
 pub struct Wire<P> {
     pub session: Session,
     pub peer: P,
-    /// What the application answers whenever it is asked.
+    /// The input that answers every request for credentials.
     pub credentials: Input,
     pub faults: Faults,
     now: Millis,
     random: Random,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// What the application was told, in order.
+    /// The session's events, in order.
     events: VecDeque<SessionEvent>,
 }
 
+/// A simulated connection.
 #[derive(Debug, Default)]
 struct Connection {
     to_peer: Lane<ToPeer>,
     to_client: Lane<ToClient>,
-    /// Whether the peer knows of it.
+    /// Whether the peer considers the connection open.
     peer_open: bool,
-    /// Nothing goes through any more.
+    /// Whether the connection is broken and drops all frames.
     is_cut: bool,
 }
 
@@ -79,7 +80,7 @@ enum ToClient {
     Closed { code: Option<u16>, reason: String },
 }
 
-/// One direction: what arrives when, in order.
+/// One direction of a connection: a queue of items with their arrival times.
 #[derive(Debug)]
 struct Lane<T> {
     queue: VecDeque<(Millis, T)>,
@@ -109,7 +110,7 @@ impl<T> Lane<T> {
 }
 
 impl<P: Peer> Wire<P> {
-    /// A link without faults.
+    /// Creates a network without faults.
     pub fn new(session: Session, peer: P, seed: u64) -> Self {
         Self {
             session,
@@ -130,12 +131,12 @@ impl<P: Peer> Wire<P> {
         self.now
     }
 
-    /// What happened since the last call.
+    /// Returns the session's events since the last call.
     pub fn take_events(&mut self) -> Vec<SessionEvent> {
         self.events.drain(..).collect()
     }
 
-    /// Feeds the session and does what it asks.
+    /// Feeds an input to the session and performs its outputs.
     pub fn input(&mut self, input: Input) {
         self.session.handle_input(input, self.now);
         for _ in 0..STEPS_MAX {
@@ -163,7 +164,7 @@ impl<P: Peer> Wire<P> {
                 Output::Event(event) => self.events.push_back(event),
             }
         }
-        panic!("the session does not come to an end");
+        panic!("the session never stops producing outputs");
     }
 
     fn dial(&mut self, dial: &Dial) {
@@ -185,7 +186,7 @@ impl<P: Peer> Wire<P> {
             .plus_ms(self.random.up_to(self.faults.delay_ms_max))
     }
 
-    /// Takes up what the peer has to send, after the test changed it.
+    /// Collects the peer's outputs. Call this after a test has modified the peer.
     pub fn poll_peer(&mut self) {
         let open: Vec<ConnectionId> = self
             .connections
@@ -224,7 +225,8 @@ impl<P: Peer> Wire<P> {
         }
     }
 
-    /// Cuts the connection in use, if there is one. What is in flight is lost; each side learns of it sooner or later.
+    /// Breaks the current connection, if there is one. Frames in flight are lost, and each side notices after a random
+    /// delay.
     pub fn cut(&mut self) {
         let Some((_, link)) = self.connections.last_key_value() else {
             return;
@@ -249,7 +251,7 @@ impl<P: Peer> Wire<P> {
         }
     }
 
-    /// Lets `ms` pass.
+    /// Advances the virtual clock by `ms`.
     pub fn advance_ms(&mut self, ms: u64) {
         let until = self.now.plus_ms(ms);
         for _ in 0..STEPS_MAX {
@@ -266,10 +268,10 @@ impl<P: Peer> Wire<P> {
                 }
             }
         }
-        panic!("time stands still");
+        panic!("the virtual clock does not advance");
     }
 
-    /// Without further faults, until everything has arrived that was sent. False: the session did not become ready
+    /// Disables faults and runs until everything in flight has arrived. Returns false if the session is not ready
     /// within `most_ms`.
     pub fn settle(&mut self, most_ms: u64) -> bool {
         self.faults = Faults::none();
@@ -303,7 +305,7 @@ impl<P: Peer> Wire<P> {
             .min()
     }
 
-    /// One arrival or one deadline.
+    /// Processes one arrival or one deadline.
     fn step(&mut self) {
         let now = self.now;
         let due = |link: &Connection| link.to_peer.due().is_some_and(|at| at <= now);

@@ -1,4 +1,4 @@
-//! The value model: one cell, one column type. Shared by server, clients and the wire.
+//! Values and column types, which the server, the clients and the wire format share.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -7,44 +7,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::decimal::Decimal;
 
-/// Type of a column. Serialises to the name that the wire uses: `"BigInt"`, `{"Decimal":{"precision":10,"scale":2}}`.
+/// The type of a column. It serializes to its wire form, such as `"BigInt"` or
+/// `{"Decimal":{"precision":10,"scale":2}}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum DataType {
     Boolean,
     SmallInt,
     Int,
     BigInt,
-    /// 32 bit.
+    /// A 32-bit float.
     Float,
-    /// 64 bit.
+    /// A 64-bit float.
     Double,
-    /// 1 ≤ precision ≤ 38, scale ≤ precision.
+    /// An exact decimal, where 1 ≤ precision ≤ 38 and scale ≤ precision.
     Decimal {
         precision: u8,
         scale: u8,
     },
     Text,
-    /// Microseconds since 1970, without zone.
+    /// Microseconds since the Unix epoch, without a time zone.
     Timestamp,
-    /// Microseconds since 1970, UTC.
+    /// Microseconds since the Unix epoch, in UTC.
     DateTime,
-    /// Days since 1970.
+    /// Days since the Unix epoch.
     Date,
     /// Microseconds since midnight.
     Time,
-    /// JSON text, checked on the way in.
+    /// JSON text, which is validated when it is written.
     Json,
     Bytes,
     Uuid,
-    /// That many 32-bit floats.
+    /// A vector of this many 32-bit floats.
     Embedding(u32),
 }
 
 impl DataType {
-    /// Longest embedding.
+    /// The maximum dimension of an embedding.
     pub const EMBEDDING_MAX: u32 = 16_384;
 
-    /// Those without parameters.
+    /// All types that have no parameters.
     pub const PLAIN: [Self; 14] = [
         Self::Boolean,
         Self::SmallInt,
@@ -62,7 +63,7 @@ impl DataType {
         Self::Uuid,
     ];
 
-    /// The name on the wire.
+    /// Returns the type's wire name, without its parameters.
     #[must_use]
     pub const fn wire_name(self) -> &'static str {
         match self {
@@ -87,7 +88,7 @@ impl DataType {
 }
 
 impl fmt::Display for DataType {
-    /// The SQL spelling, as DESCRIBE shows it.
+    /// Formats the SQL name, as DESCRIBE shows it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Boolean => f.write_str("BOOLEAN"),
@@ -110,19 +111,19 @@ impl fmt::Display for DataType {
     }
 }
 
-/// One column of a result.
+/// The description of a result column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Field {
     pub name: String,
     pub data_type: DataType,
-    /// Position in a row, from 0.
+    /// The column's 0-based position in a row.
     pub index: usize,
-    /// `pk` primary key, `nn` not null, `uq` unique.
+    /// The column's constraints.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub flags: Vec<FieldFlag>,
 }
 
-/// What is known about a result column beyond its type.
+/// A constraint of a result column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FieldFlag {
     #[serde(rename = "pk")]
@@ -133,7 +134,7 @@ pub enum FieldFlag {
     Unique,
 }
 
-/// One cell.
+/// A SQL value. [`DataType`] documents the units of the date and time variants.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Value {
     Null,
@@ -161,7 +162,8 @@ impl Value {
         matches!(self, Self::Null)
     }
 
-    /// The type of a value that is not null. A decimal's precision is 38, since the value alone does not know it.
+    /// Returns the value's type, or `None` for NULL. A decimal's precision is reported as 38, because a value does not
+    /// store it.
     #[must_use]
     pub fn data_type(&self) -> Option<DataType> {
         Some(match self {
@@ -190,7 +192,7 @@ impl Value {
         })
     }
 
-    /// Memory that the value occupies beyond its own size, in bytes. For limits.
+    /// Returns the size of the value's heap data in bytes, for enforcing memory limits.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         match self {
@@ -201,8 +203,8 @@ impl Value {
         }
     }
 
-    /// Order of two values of one column: NULL last, NaN after every number, -0 = 0, text by code point. Values of
-    /// different types have no order.
+    /// Compares two values of the same column. NULL sorts last, NaN sorts after every number, -0 equals 0, and text is
+    /// compared by code point. Returns `None` for different types.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Option<Ordering> {
         Some(match (self, other) {
@@ -233,7 +235,7 @@ impl Value {
     }
 }
 
-/// Total order of floats: NaN equals NaN and comes last, -0 equals 0.
+/// Compares floats in a total order: NaN equals NaN and sorts last, and -0 equals 0.
 #[must_use]
 pub fn compare_floats(a: f64, b: f64) -> Ordering {
     a.partial_cmp(&b)

@@ -1,5 +1,6 @@
-//! A client for programs in Rust that run in a page or a worker: Leptos, Yew, Dioxus. Queries go by `fetch`, live rows over one
-//! socket that a task drives.
+//! A client for Rust code that runs in a browser page or worker, such as a Leptos, Yew or Dioxus app.
+//!
+//! Queries use `fetch`. Live queries share one WebSocket, which a background task drives.
 
 mod http;
 mod socket;
@@ -22,26 +23,32 @@ pub use serde_json::{Value as Json, json};
 use http::Http;
 use task::{Message, Task};
 
-/// Why a call failed, or a live query ended.
+/// An error from a query or a live query.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// The request may have been executed.
+    /// The request failed without a response. It may have been executed.
     #[error("could not reach the server: {0}")]
     Unreachable(String),
-    #[error("there is no token: {0}")]
+    /// The [`Auth::Token`] callback returned an error.
+    #[error("cannot get a token: {0}")]
     NoToken(String),
+    /// The server responded with an error.
     #[error(transparent)]
     Reply(#[from] ReplyError),
+    /// The WebSocket has stopped reconnecting.
     #[error(transparent)]
     Session(#[from] SessionError),
+    /// The live query failed.
     #[error(transparent)]
     Subscription(#[from] SubscriptionError),
 }
 
-/// Clones share one socket, which ends with the last of them and of their live queries.
+/// A connection to KalamDB. Clones share one WebSocket, which closes when all clones and their live queries have been
+/// dropped.
 #[derive(Clone)]
 pub struct Client(Rc<Shared>);
 
+/// The state that all clones of a client share.
 struct Shared {
     http: Rc<Http>,
     task: UnboundedSender<Message>,
@@ -55,7 +62,7 @@ impl Drop for Shared {
 }
 
 impl Client {
-    /// `url` is that of the server: `https://host:8080`. Nothing is sent before the first call.
+    /// Creates a client for the server at `url`, such as `https://host:8080`. It connects on first use.
     #[must_use]
     pub fn new(url: &str, auth: Auth) -> Self {
         let (http, (task, messages)) = (Rc::new(Http::new(url, auth)), unbounded());
@@ -69,16 +76,17 @@ impl Client {
         }))
     }
 
-    /// Runs one or several statements.
+    /// Runs one or more statements over HTTP. `params` are the values of `$1`, `$2`, …
     ///
     /// # Errors
     ///
-    /// The first one that fails ends the request.
+    /// Fails with the error of the first statement that fails. Later statements are not executed.
     pub async fn query(&self, sql: &str, params: &[Json]) -> Result<SqlResponse, Error> {
         self.0.http.query(sql, params).await
     }
 
-    /// Calls `listener` with the rows after each commit and each change of their status, or with why nothing comes.
+    /// Starts a live query. `listener` is called with the complete rows after each commit and each status change, or
+    /// with an error if the query or the connection fails.
     pub fn live(
         &self,
         sql: &str,
@@ -95,12 +103,12 @@ impl Client {
             client: self.clone(),
             id: request.id.clone(),
         };
-        Message::Begin(request, Box::new(listener)).post(&self.0.task);
+        Message::Subscribe(request, Box::new(listener)).post(&self.0.task);
         live
     }
 }
 
-/// A live query.
+/// The handle of a live query. Dropping it unsubscribes.
 #[must_use = "a live query ends when it is dropped"]
 pub struct Live {
     client: Client,
@@ -109,6 +117,6 @@ pub struct Live {
 
 impl Drop for Live {
     fn drop(&mut self) {
-        Message::End(self.id.clone()).post(&self.client.0.task);
+        Message::Unsubscribe(self.id.clone()).post(&self.client.0.task);
     }
 }

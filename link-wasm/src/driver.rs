@@ -1,4 +1,4 @@
-//! Feeds a session what the host reports, and has the host do what the session wants.
+//! Connects a session to a JavaScript host: feeds it the host's events and forwards its outputs to the host.
 
 use kalam_link_core::BytesEncoding;
 use kalam_link_core::codec::Frame;
@@ -13,18 +13,19 @@ use kalam_link_core::time::Millis;
 use wasm_bindgen::prelude::*;
 
 use crate::events;
-use crate::row_positions::Mirror;
+use crate::row_positions::RowPositions;
 
 #[wasm_bindgen]
 extern "C" {
-    /// What the link needs of its surroundings. None of these may call the link before it returns.
+    /// The JavaScript object that provides sockets, timers and credentials. Its methods must not call back into the
+    /// [`Link`] before they return.
     pub type Host;
 
-    /// Milliseconds on a clock that never goes back.
+    /// Returns the time in milliseconds on a monotonic clock.
     #[wasm_bindgen(method)]
     fn now(this: &Host) -> f64;
 
-    /// Opens a socket, and reports `opened` or `failed`. No other is wanted any more.
+    /// Opens a socket, and later calls `opened` or `failed`. Any earlier socket is obsolete.
     #[wasm_bindgen(method)]
     fn dial(this: &Host, connection: f64, url: &str);
 
@@ -34,32 +35,35 @@ extern "C" {
     #[wasm_bindgen(method)]
     fn close(this: &Host, connection: f64, code: u16, reason: &str);
 
-    /// To be answered with credentials: 0 those at hand will do, 1 fetch fresh ones, 2 the last ones were refused.
+    /// Requests credentials. `reason` is 0 if cached ones are fine, 1 if they are expiring, and 2 if they were
+    /// rejected.
     #[wasm_bindgen(method)]
     fn ask(this: &Host, reason: u8);
 
-    /// An event as JSON.
+    /// Delivers an event as JSON.
     #[wasm_bindgen(method)]
     fn event(this: &Host, json: &str);
 
-    /// Call `timer` at this time; a negative one: at none. `away`: no connection is wanted, so that the program may end
-    /// before.
+    /// Schedules a call to `timer` at the time `at`, or cancels it if `at` is negative. `away` means that the link is
+    /// offline, so the timer need not keep the process alive.
     #[wasm_bindgen(method)]
     fn wait(this: &Host, at: f64, away: bool);
 }
 
-/// One logical connection to a server, across reconnects.
+/// One logical connection to a server, which survives reconnects.
 #[wasm_bindgen]
 pub struct Link {
     session: Session,
     host: Host,
-    mirrors: Vec<(SubscriptionId, Mirror)>,
+    row_positions: Vec<(SubscriptionId, RowPositions)>,
 }
 
 #[wasm_bindgen]
 impl Link {
-    /// `urls` of sockets, one a line, tried in turn. `seed` decides the delays between tries: take it from a random
-    /// source. Delays in ms; negative `attempts_max`: without end.
+    /// Creates a disconnected link.
+    ///
+    /// `urls` has one WebSocket URL per line, which are tried in turn. `seed` determines the backoff jitter and should
+    /// be random. Delays are in milliseconds. A negative `attempts_max` retries forever.
     #[wasm_bindgen(constructor)]
     #[must_use]
     pub fn new(
@@ -78,31 +82,34 @@ impl Link {
         Self {
             session,
             host,
-            mirrors: Vec::new(),
+            row_positions: Vec::new(),
         }
     }
 
-    /// Changes how a lost connection is sought again, from the next failure on. The arguments are those of `new`.
+    /// Changes the reconnect backoff, starting with the next failure. The arguments are the same as for `new`.
     #[wasm_bindgen(js_name = setReconnect)]
     pub fn set_reconnect(&mut self, delay_first_ms: f64, delay_max_ms: f64, attempts_max: i32) {
         self.session
             .set_backoff(backoff(delay_first_ms, delay_max_ms, attempts_max));
     }
 
+    /// Connects, and resumes any existing subscriptions.
     pub fn connect(&mut self) {
         self.feed(Input::Connect);
     }
 
+    /// Closes the connection. Subscriptions are kept, and pending queries fail.
     pub fn disconnect(&mut self) {
         self.feed(Input::Disconnect);
     }
 
+    /// Reports that a socket has opened.
     pub fn opened(&mut self, connection: f64) {
         let connection = id(connection);
         self.feed(Input::Opened { connection });
     }
 
-    /// `status` of the HTTP answer, where the host knows one.
+    /// Reports that a socket could not be opened. `status` is the HTTP status, if the host knows it.
     pub fn failed(&mut self, connection: f64, status: Option<u16>, message: String) {
         let connection = id(connection);
         self.feed(Input::Failed {
@@ -112,6 +119,7 @@ impl Link {
         });
     }
 
+    /// Reports that an open socket has closed.
     pub fn closed(&mut self, connection: f64, code: Option<u16>, reason: String) {
         let connection = id(connection);
         self.feed(Input::Closed {
@@ -121,24 +129,26 @@ impl Link {
         });
     }
 
-    /// `text` in UTF-8: so it crosses in one piece.
+    /// Reports a text frame. It is passed as UTF-8 bytes, so that it is copied in one piece.
     pub fn frame(&mut self, connection: f64, text: Vec<u8>) {
-        // What an encoder of JavaScript wrote is UTF-8.
+        // JavaScript's `TextEncoder` always produces valid UTF-8.
         let text = String::from_utf8(text).unwrap_or_default();
         let (connection, frame) = (id(connection), Frame::Text(text));
         self.feed(Input::Frame { connection, frame });
     }
 
+    /// Reports that the deadline has passed.
     pub fn timer(&mut self) {
         self.feed(Input::Timer);
     }
 
+    /// Supplies the token that the link requested.
     #[wasm_bindgen(js_name = giveToken)]
     pub fn give_token(&mut self, token: String) {
         self.feed(Input::Credentials(Credentials::Jwt { token }));
     }
 
-    /// There are no credentials; `temporary` if asking again may help.
+    /// Reports that no credentials are available. Set `temporary` if a retry may succeed.
     #[wasm_bindgen(js_name = giveNone)]
     pub fn give_none(&mut self, temporary: bool, message: String) {
         let failure = match temporary {
@@ -148,11 +158,11 @@ impl Link {
         self.feed(Input::CredentialsFailed { failure, message });
     }
 
-    /// Begins a live query whose batches and changes are wanted. An id in use is replaced. `params` is a JSON array.
+    /// Starts a live query that delivers batches and changes. It replaces any subscription with the same id.
     ///
     /// # Errors
     ///
-    /// If the parameters are no such array.
+    /// Fails if `params` is not a JSON array.
     pub fn subscribe(
         &mut self,
         id: &str,
@@ -174,11 +184,11 @@ impl Link {
         Ok(())
     }
 
-    /// Begins a live query whose rows are wanted.
+    /// Starts a live query that delivers edits to an array of rows.
     ///
     /// # Errors
     ///
-    /// As `subscribe`.
+    /// Fails if `params` is not a JSON array.
     pub fn live(
         &mut self,
         id: &str,
@@ -197,22 +207,24 @@ impl Link {
     fn begin(&mut self, request: Subscribe) {
         self.forget(&request.id);
         if request.delivery == Delivery::Rows {
-            self.mirrors.push((request.id.clone(), Mirror::default()));
+            self.row_positions
+                .push((request.id.clone(), RowPositions::default()));
         }
         self.feed(Input::Subscribe(request));
     }
 
+    /// Removes a live query.
     pub fn unsubscribe(&mut self, id: &str) {
         let id = SubscriptionId::new(id);
         self.forget(&id);
         self.feed(Input::Unsubscribe { id });
     }
 
-    /// Runs SQL over the socket; an event `answer` with the same number follows.
+    /// Runs SQL over the WebSocket. The result is an `answer` event with the same `number`.
     ///
     /// # Errors
     ///
-    /// As `subscribe`.
+    /// Fails if `params` is not a JSON array.
     pub fn query(
         &mut self,
         number: u32,
@@ -229,7 +241,7 @@ impl Link {
         Ok(())
     }
 
-    /// The seq from which another subscription to the same query can go on.
+    /// Returns the sequence number from which a new subscription to the same query can resume.
     #[wasm_bindgen(js_name = resumePoint)]
     #[must_use]
     pub fn resume_point(&self, id: &str) -> Option<f64> {
@@ -238,23 +250,25 @@ impl Link {
     }
 
     fn forget(&mut self, id: &SubscriptionId) {
-        self.mirrors.retain(|(other, _)| other != id);
+        self.row_positions.retain(|(other, _)| other != id);
     }
 
-    /// There is a network again.
+    /// Reports that the network is back.
     pub fn online(&mut self) {
         self.feed(Input::Network(NetworkHint::Online));
     }
 
+    /// Reports that the network is down.
     pub fn offline(&mut self) {
         self.feed(Input::Network(NetworkHint::Offline));
     }
 
-    /// The page is in the foreground again.
+    /// Reports that the page has returned to the foreground.
     pub fn visible(&mut self) {
         self.feed(Input::Network(NetworkHint::Visible));
     }
 
+    /// Returns whether the connection is open and authenticated.
     #[wasm_bindgen(getter)]
     #[must_use]
     pub fn ready(&self) -> bool {
@@ -282,7 +296,7 @@ impl Link {
         match output {
             Output::Dial(dial) => self.host.dial(number(dial.connection.0), &dial.url),
             Output::Send { connection, frame } => {
-                // Only text is sent: nothing else was negotiated.
+                // The link negotiates JSON, so every frame is text.
                 if let Frame::Text(text) = frame {
                     self.host.send(number(connection.0), &text);
                 }
@@ -307,9 +321,9 @@ impl Link {
             self.host.event(&events::of(event));
             return;
         };
-        let mirror = self.mirrors.iter_mut().find(|(other, _)| other == id);
-        if let (Some(rows), Some((_, mirror))) = (self.session.rows(id), mirror) {
-            self.host.event(&events::of_rows(id, rows, mirror));
+        let positions = self.row_positions.iter_mut().find(|(other, _)| other == id);
+        if let (Some(rows), Some((_, positions))) = (self.session.rows(id), positions) {
+            self.host.event(&events::of_rows(id, rows, positions));
         }
     }
 }
@@ -333,11 +347,11 @@ fn id(connection: f64) -> ConnectionId {
     ConnectionId(whole(connection))
 }
 
-/// Numbers of JavaScript that count something.
+/// Converts a JavaScript number that holds an id, a count or a time.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the cast saturates, and such a number was never given out"
+    reason = "the cast saturates, and an out-of-range id matches nothing"
 )]
 pub(crate) fn whole(number: f64) -> u64 {
     number as u64

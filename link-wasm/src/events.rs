@@ -1,4 +1,4 @@
-//! What happened, as the JSON that the host parses once. The types of the events are in `link-ts/src/core.ts`.
+//! Encodes session events as JSON, which the host parses in a single call. `link-ts/src/core.ts` declares their types.
 
 use kalam_link_core::codec::append_schema;
 use kalam_link_core::ids::{SeqId, SubscriptionId};
@@ -12,7 +12,7 @@ use kalam_link_core::session::{
 };
 use kalam_link_core::value::Field;
 
-use crate::row_positions::Mirror;
+use crate::row_positions::RowPositions;
 
 pub fn of(event: &SessionEvent) -> String {
     let mut object = Object::new();
@@ -85,13 +85,13 @@ fn subscription(id: &SubscriptionId, event: &SubscriptionEvent, object: &mut Obj
             object.text("type", "ended");
             ended(error, object);
         }
-        // Has a form of its own.
+        // The driver encodes this event with `of_rows` instead.
         SubscriptionEvent::RowsChanged => object.text("type", "rows"),
     }
 }
 
-/// What is new of rows that the core keeps: their status, and what the host has to do with its array.
-pub fn of_rows(id: &SubscriptionId, rows: &LiveRows, mirror: &mut Mirror) -> String {
+/// Encodes an update of the rows that the session maintains: their status, and the edits to the host's array.
+pub fn of_rows(id: &SubscriptionId, rows: &LiveRows, positions: &mut RowPositions) -> String {
     let mut object = Object::new();
     object.text("type", "rows");
     object.text("id", id.as_str());
@@ -105,13 +105,16 @@ pub fn of_rows(id: &SubscriptionId, rows: &LiveRows, mirror: &mut Mirror) -> Str
             LiveStatus::Failed => "failed",
         },
     );
-    let (name, value) = mirror.edits(rows);
+    let (name, value) = positions.edits(rows);
     object.raw(name, &value);
     object.end()
 }
 
 fn acknowledgement(ack: &SubscriptionAck, object: &mut Object) {
-    for (name, columns) in [("schema", &ack.schema), ("others", &others(ack))] {
+    for (name, columns) in [
+        ("schema", &ack.schema),
+        ("others", &unselected_columns(ack)),
+    ] {
         let mut schema = String::new();
         append_schema(columns, &mut schema);
         object.raw(name, &schema);
@@ -122,8 +125,9 @@ fn acknowledgement(ack: &SubscriptionAck, object: &mut Object) {
     object.raw("batch_control", &batch_control(&ack.batch_control));
 }
 
-/// Columns that are in every row although nobody selected them; without `_seq`, which stays text.
-fn others(ack: &SubscriptionAck) -> Vec<Field> {
+/// Returns the key and ORDER BY columns that every row includes although they are not selected. `_seq` is left out,
+/// because it stays a string.
+fn unselected_columns(ack: &SubscriptionAck) -> Vec<Field> {
     let key = ack.key.iter();
     let key = key.map(|column| (&column.name, column.data_type));
     let terms = ack.order_by.iter();
@@ -208,7 +212,7 @@ fn seq(name: &str, seq: Option<SeqId>, object: &mut Object) {
     object.number(name, seq.map(|seq| seq.0));
 }
 
-/// Rows as an array.
+/// Encodes rows as a JSON array.
 pub fn list(rows: &[Row]) -> String {
     let bytes: usize = rows.iter().map(|row| row.as_json().len() + 1).sum();
     let mut list = String::with_capacity(bytes + 2);

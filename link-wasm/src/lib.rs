@@ -1,11 +1,10 @@
-//! The client core in a browser, in Node, or wherever else there is JavaScript.
+//! WebAssembly bindings of the client core, for browsers, Node and other JavaScript runtimes.
 //!
-//! [`Link`] joins a [`Session`](kalam_link_core::session::Session) to a host: an object of JavaScript that opens
-//! sockets and knows the time. What crosses between them is text and numbers. Rows cross as the JSON that they came
-//! as, many at once, and the host parses them once; no row is taken apart into values here.
+//! [`Link`] connects a [`Session`](kalam_link_core::session::Session) to a JavaScript [`Host`]. Only strings and
+//! numbers cross that boundary. Rows cross in batches as the JSON that the server sent, and only the host parses them.
 //!
-//! Decides nothing about the protocol. Leaves to the host what has no part in it: sockets, timers, fetch, credentials.
-//! Programs in Rust get those too, with the feature and the module `browser`.
+//! This crate makes no protocol decisions, and the host provides sockets, timers, `fetch` and credentials. For Rust web
+//! apps, the `browser` feature and module provide those too.
 
 mod auth;
 #[cfg(all(feature = "browser", target_arch = "wasm32"))]

@@ -1,25 +1,28 @@
-//! A copy of the places of live rows as the host has them, so that it is told indexes and needs no order of its own.
+//! Tracks the positions of the host's live rows, so that edits can be sent as array indexes and the host never has to
+//! sort.
 
 use std::fmt::Write as _;
 
 use kalam_link_core::live_rows::{LiveRows, Position, RowChange};
 
-/// Where the host's rows stand.
+/// The sort position of each row in the host's array.
 #[derive(Debug, Default)]
-pub struct Mirror {
+pub struct RowPositions {
     positions: Vec<Position>,
     version: u64,
-    /// Whether the host has any rows at all.
-    begun: bool,
+    /// Whether the host has received the initial array.
+    is_initialized: bool,
 }
 
-impl Mirror {
-    /// What the host has to do with its array, by name: `reset`, an array of all rows, or `edits`, an array where an
-    /// edit is `[0, index]` to remove a row, `[1, index, row]` to insert one before it, `[2, index, row]` to replace it.
+impl RowPositions {
+    /// Returns the update for the host's array, as a field name and its JSON value.
+    ///
+    /// `reset` is an array of all rows. `edits` is an array of edits: `[0, index]` removes a row, `[1, index, row]`
+    /// inserts one, and `[2, index, row]` replaces one.
     pub fn edits(&mut self, rows: &LiveRows) -> (&'static str, String) {
         let mut out = String::from("[");
         let name;
-        let changes = match self.begun {
+        let changes = match self.is_initialized {
             true => rows.changes_since(self.version),
             false => None,
         };
@@ -43,7 +46,7 @@ impl Mirror {
             }
         }
         out.push(']');
-        self.begun = true;
+        self.is_initialized = true;
         self.version = rows.version();
         (name, out)
     }
@@ -51,7 +54,7 @@ impl Mirror {
 
 fn append_edit(positions: &mut Vec<Position>, change: &RowChange, out: &mut String) {
     let (RowChange::Put { position, .. } | RowChange::Removed { position }) = change;
-    // Most rows are newer than all others.
+    // Most rows are appended, which needs no search.
     let found = match positions.last() {
         Some(last) if last >= position => positions.binary_search(position),
         _ => Err(positions.len()),
@@ -61,7 +64,7 @@ fn append_edit(positions: &mut Vec<Position>, change: &RowChange, out: &mut Stri
             positions.remove(index);
             write_edit(out, 0, index, None);
         }
-        // It came and went since the host was last told.
+        // The row was added and removed since the host's last update.
         (RowChange::Removed { .. }, Err(_)) => {}
         (RowChange::Put { row, .. }, Ok(index)) => write_edit(out, 2, index, Some(row.as_json())),
         (RowChange::Put { row, .. }, Err(index)) => {
@@ -72,7 +75,7 @@ fn append_edit(positions: &mut Vec<Position>, change: &RowChange, out: &mut Stri
 }
 
 fn write_edit(out: &mut String, kind: u8, index: usize, row: Option<&str>) {
-    // Writing to a string does not fail.
+    // Writing to a string cannot fail.
     if out.len() > 1 {
         out.push(',');
     }

@@ -1,23 +1,23 @@
-//! What the core knows of SQL text.
+//! JavaScript bindings for the SQL lexer.
 
 use kalam_link_core::statements;
 use wasm_bindgen::prelude::*;
 
-/// The only statement of a text, if parentheses around it hold it.
+/// Returns the only statement in `text`, if it can safely be wrapped in parentheses.
 #[wasm_bindgen]
 #[must_use]
 pub fn enclosable(text: &str) -> Option<String> {
     statements::enclosable(text).map(str::to_owned)
 }
 
-/// The text with `before` added to the number of each parameter, if its highest is number `count`.
+/// Adds `before` to the number of every parameter. Returns `None` unless the highest parameter is `count`.
 #[wasm_bindgen]
 #[must_use]
 pub fn renumbered(text: &str, before: usize, count: usize) -> Option<String> {
     statements::renumbered(text, before, count)
 }
 
-/// The text of a live query with `prefix` before its table, unless that has a namespace.
+/// Inserts `prefix` before a live query's table name, unless that name has a namespace.
 #[wasm_bindgen(js_name = withNamespace)]
 #[must_use]
 pub fn with_namespace(mut text: String, prefix: &str) -> String {
@@ -27,7 +27,7 @@ pub fn with_namespace(mut text: String, prefix: &str) -> String {
     text
 }
 
-/// Where each statement begins and ends, counted as JavaScript counts.
+/// Returns the start and end of each statement, in UTF-16 code units.
 #[wasm_bindgen(js_name = statementBounds)]
 #[must_use]
 pub fn statement_bounds(text: &str) -> Vec<usize> {

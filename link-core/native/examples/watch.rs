@@ -1,7 +1,7 @@
 //! Prints the rows of a query each time they change:
 //!
 //! `cargo run --example watch -- http://127.0.0.1:8080 root PASSWORD 'SELECT * FROM chat.messages'`
-#![expect(clippy::print_stdout, reason = "printing is what it is for")]
+#![expect(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::error::Error;
 
@@ -12,7 +12,7 @@ use kalam_link::{Auth, Client};
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [url, user, password, sql] = arguments.as_slice() else {
-        return Err("URL, user, password and a SELECT are wanted".into());
+        return Err("usage: watch URL USER PASSWORD SELECT".into());
     };
     let client = Client::connect(url, Auth::basic(user, password)).await?;
     let mut live = client.live(sql, &[]).await?;

@@ -1,4 +1,5 @@
-//! Credentials: what the application gives, and the tokens that come of it.
+//! Authentication: the credentials that an application supplies, and the tokens that the client obtains and renews with
+//! them.
 
 use std::fmt;
 use std::future::Future;
@@ -13,17 +14,18 @@ use kalam_link_core::session::{CredentialsFailure, CredentialsReason};
 use crate::error::Error;
 use crate::http::Http;
 
-/// Who the client is.
+/// The credentials of a [`Client`](crate::Client). Its `Debug` output contains no secrets.
 #[derive(Clone)]
 pub struct Auth(Kind);
 
+/// The authentication method behind an [`Auth`].
 #[derive(Clone)]
 enum Kind {
     None,
     Basic {
         user: String,
         password: String,
-        /// Of an earlier sign-in.
+        /// An access token from an earlier sign-in.
         token: Option<Token>,
     },
     Jwt {
@@ -35,18 +37,21 @@ enum Kind {
     Provider(Provider),
 }
 
+/// The application's callback that returns a token.
 type Provider = Arc<
     dyn Fn(CredentialsReason) -> BoxFuture<'static, Result<String, ProviderError>> + Send + Sync,
 >;
 
 impl Auth {
-    /// Nobody: enough for what a server offers without a token.
+    /// Uses no credentials. This is enough for HTTP requests that the server allows without a token. The WebSocket
+    /// always needs credentials.
     #[must_use]
     pub fn none() -> Self {
         Self(Kind::None)
     }
 
-    /// Signs in with a password when a token is first needed, and renews the token before and after it ends.
+    /// Authenticates with a user name and password. The client signs in when it first needs a token, and renews the
+    /// token automatically.
     pub fn basic(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self(Kind::Basic {
             user: user.into(),
@@ -55,8 +60,11 @@ impl Auth {
         })
     }
 
-    /// A token that an earlier sign-in with this password gave ([`Client::sign_in`](crate::Client::sign_in)): saves the
-    /// next one. When the server refuses it, the password counts. Without effect on credentials of another kind.
+    /// Adds a cached access token from [`Client::sign_in`](crate::Client::sign_in) to [`Auth::basic`], which saves the
+    /// first sign-in.
+    ///
+    /// If the server rejects the token, the client falls back to the password. Other kinds of credentials ignore this
+    /// call.
     #[must_use]
     pub fn with_token(mut self, token: impl AsRef<str>) -> Self {
         if let Kind::Basic { token: known, .. } = &mut self.0 {
@@ -65,23 +73,28 @@ impl Auth {
         self
     }
 
-    /// A token that somebody else obtained. When it ends, so does the connection.
+    /// Authenticates with a token that was obtained elsewhere. The client cannot renew it, so the connection closes
+    /// when the token expires.
     pub fn jwt(token: impl AsRef<str>) -> Self {
         Self(Kind::Jwt {
             token: Token::new(token.as_ref()),
         })
     }
 
-    /// Exchanges the token of an OIDC provider for a session when a token is first needed, and refreshes that session from
-    /// then on. The server must have `allow_exchange` for the provider.
+    /// Exchanges an OIDC provider's token for a KalamDB session when the client first needs a token, and then keeps
+    /// refreshing that session.
+    ///
+    /// The provider must have `allow_exchange` enabled on the server.
     pub fn exchange(token: impl AsRef<str>) -> Self {
         Self(Kind::Exchange {
             token: Token::new(token.as_ref()),
         })
     }
 
-    /// A function that gives a token: called before each connection, before the token in use ends, and when the server
-    /// refused the last one. One call runs at a time.
+    /// Obtains tokens from a callback.
+    ///
+    /// The client calls `provider` before each connection, shortly before the current token expires, and after the
+    /// server has rejected a token. Calls never overlap.
     pub fn provider<F, R>(provider: F) -> Self
     where
         F: Fn(CredentialsReason) -> R + Send + Sync + 'static,
@@ -94,7 +107,7 @@ impl Auth {
 }
 
 impl fmt::Debug for Auth {
-    /// Without secrets.
+    /// Omits the secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Kind::None => f.write_str("None"),
@@ -106,13 +119,13 @@ impl fmt::Debug for Auth {
     }
 }
 
-/// Why a provider has no token.
+/// An error that an [`Auth::provider`] callback returns instead of a token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProviderError {
-    /// Worth another try.
+    /// A transient failure, such as a network error. The client will call the provider again.
     #[error("{0}")]
     Temporary(String),
-    /// There will be none.
+    /// A failure that retrying cannot fix, such as a user who has signed out.
     #[error("{0}")]
     Permanent(String),
 }
@@ -141,13 +154,13 @@ impl Token {
 }
 
 impl fmt::Debug for Token {
-    /// Without the secret.
+    /// Omits the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token")
     }
 }
 
-/// The tokens in use, shared by HTTP and the socket.
+/// The token cache, which HTTP requests and the WebSocket share.
 #[derive(Debug)]
 pub(crate) struct Tokens {
     http: Arc<Http>,
@@ -155,15 +168,18 @@ pub(crate) struct Tokens {
     state: Mutex<State>,
 }
 
+/// The cached tokens and the request for new ones.
 #[derive(Debug, Default)]
 struct State {
     held: Option<Held>,
-    /// The fetch that runs: whoever needs a token meanwhile waits for the same one. Weak, since it holds these tokens.
+    /// The fetch in flight, which concurrent callers share. It is weak because the fetch holds a reference to
+    /// [`Tokens`].
     fetch: Option<WeakShared<Fetch>>,
 }
 
 type Fetch = BoxFuture<'static, Result<Token, Error>>;
 
+/// An access token and the refresh token that came with it.
 #[derive(Clone, Debug)]
 struct Held {
     access: Token,
@@ -195,17 +211,17 @@ impl Tokens {
         })
     }
 
-    /// Whether there is a way to a newer token.
+    /// Returns whether a new token can be obtained.
     pub fn are_renewable(&self) -> bool {
         !matches!(self.auth.0, Kind::None | Kind::Jwt { .. })
     }
 
-    /// Whether the application may supply different credentials later.
+    /// Returns whether the application may supply different credentials later.
     pub fn have_provider(&self) -> bool {
         matches!(self.auth.0, Kind::Provider(_))
     }
 
-    /// The token at hand, or a first one. None: requests go without.
+    /// Returns the cached token, or fetches the first one. Returns `None` if the client has no credentials.
     pub async fn any(self: &Arc<Self>) -> Result<Option<Token>, Error> {
         match &self.auth.0 {
             Kind::None => Ok(None),
@@ -217,13 +233,13 @@ impl Tokens {
         }
     }
 
-    /// Another token than one that the server refused.
+    /// Returns a replacement for a token that the server rejected.
     pub async fn newer_than(self: &Arc<Self>, refused: &Token) -> Result<Token, Error> {
         self.obtain(CredentialsReason::Refused, |held| held != refused)
             .await
     }
 
-    /// What the socket should present. `given` is what it presented last.
+    /// Returns the token for the WebSocket. `last_sent` is the one that it used last.
     pub async fn for_socket(
         self: Arc<Self>,
         reason: CredentialsReason,
@@ -232,7 +248,7 @@ impl Tokens {
         match (&self.auth.0, reason) {
             (Kind::None, _) => Err(Error::NoCredentials),
             (Kind::Jwt { .. }, CredentialsReason::Expiring) => Err(Error::TokenEnded),
-            // If the server refuses it again, the session fails with the server's own words.
+            // If the server rejects it again, the session fails with the server's message.
             (Kind::Jwt { token }, _) => Ok(token.clone()),
             (Kind::Provider(_), CredentialsReason::Connect) => self.obtain(reason, |_| false).await,
             (Kind::Basic { .. } | Kind::Exchange { .. }, CredentialsReason::Connect) => {
@@ -309,7 +325,7 @@ impl Tokens {
         }
     }
 
-    /// Refreshes the session, or starts a new one if there is none or it is over.
+    /// Refreshes the session, or signs in again if there is none or it has expired.
     async fn refresh_or(
         &self,
         refresh: Option<Token>,
@@ -321,7 +337,7 @@ impl Tokens {
                 Err(error @ Error::SignIn { .. })
                     if error.credentials_failure() == CredentialsFailure::Permanent =>
                 {
-                    tracing::debug!(%error, "refresh token refused");
+                    tracing::debug!(%error, "refresh token rejected");
                 }
                 Err(error) => return Err(error),
             }
@@ -330,7 +346,7 @@ impl Tokens {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Assignments alone happen under the lock.
+        // The lock only guards assignments, so a poisoned state is still consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,4 @@
-//! Settings of a client.
+//! Client configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::http::{Http, Timeouts, millis};
 use crate::server_url::Address;
 use crate::tls::{self, Trust};
 
-// Above what a server gives a statement by default.
+// Longer than the server's default statement timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const BUFFER_ROWS: usize = 10_000;
 
-/// Collects the settings of a [`Client`].
+/// A builder for a [`Client`], created by [`Client::builder`].
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ClientBuilder {
@@ -58,74 +58,79 @@ impl ClientBuilder {
         }
     }
 
-    /// Another server of the same cluster, tried when those before it cannot be reached.
+    /// Adds another server of the same cluster. It is tried when the preceding servers are unreachable.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.urls.push(url.into());
         self
     }
 
+    /// Sets the credentials. The default is [`Auth::none`].
     pub fn auth(mut self, auth: Auth) -> Self {
         self.auth = auth;
         self
     }
 
-    /// How long a connection may take to open, and the server to take the credentials. 10 s.
+    /// Sets the timeout for opening a connection, and for authenticating it. The default is 10 seconds.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.connect = timeout;
         self
     }
 
-    /// How long the answer to a statement may take. 120 s.
+    /// Sets the timeout for the response to a request. The default is 120 seconds.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.request = timeout;
         self
     }
 
-    /// How messages of the socket are written. MessagePack is smaller; JSON can be read on the wire.
+    /// Sets the encoding of WebSocket messages. The default, JSON, is human-readable. MessagePack is smaller.
     pub fn serialization(mut self, serialization: Serialization) -> Self {
         self.serialization = serialization;
         self
     }
 
-    /// Whether the server may compress what it sends over the socket.
+    /// Sets whether the server may compress WebSocket messages. The default is no compression.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
         self
     }
 
-    /// Where the token stands when a socket is opened.
+    /// Sets how the token is sent when the WebSocket opens. The default is in the first message.
     pub fn authenticate_by(mut self, authenticate_by: AuthenticateBy) -> Self {
         self.authenticate_by = authenticate_by;
         self
     }
 
-    /// How a lost connection is sought again.
+    /// Sets the reconnect delays and the maximum number of attempts.
     pub fn backoff(mut self, backoff: BackoffOptions) -> Self {
         self.backoff = backoff;
         self
     }
 
-    /// How a dead connection is found out.
+    /// Sets the heartbeat timing, which determines how quickly a dead connection is detected.
     pub fn heartbeat(mut self, heartbeat: HeartbeatOptions) -> Self {
         self.heartbeat = heartbeat;
         self
     }
 
-    /// Rows of a [`Subscription`](crate::Subscription) that may wait to be read. From a half of them on no
-    /// further batch of a load is asked for; at all of them the subscription pauses on the server too, and goes on where it was when the
-    /// application has caught up. 10,000.
+    /// Sets how many unread rows a [`Subscription`](crate::Subscription) buffers. The default is 10,000.
+    ///
+    /// When the buffer is half full, the client stops requesting batches of the initial snapshot. When it is full, the
+    /// subscription is also paused on the server, and resumes once the application has caught up.
     pub fn buffer_rows(mut self, rows: usize) -> Self {
         self.buffer_rows = rows.max(1);
         self
     }
 
-    /// Certificates to trust, or to present, instead of what the operating system trusts.
+    /// Sets the TLS configuration, for custom root certificates or a client certificate. By default, the client trusts
+    /// the operating system's certificates.
     pub fn tls(mut self, config: ClientConfig) -> Self {
         self.tls = Some(config);
         self
     }
 
-    /// Makes the client, on the current tokio runtime. The socket opens when it is first needed.
+    /// Creates the client on the current tokio runtime. The WebSocket opens on first use.
+    ///
+    /// Fails if a URL is invalid, or if it is called outside a runtime.
     pub fn build(self) -> Result<Client, Error> {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let addresses: Vec<Address> = self
@@ -155,8 +160,9 @@ impl ClientBuilder {
         Ok(Client::start(http, tokens, parts, timeout, &runtime))
     }
 
-    /// Makes the client and opens its socket, so that a wrong address or password shows at once. Once it was connected,
-    /// the client seeks a lost connection by itself.
+    /// Creates the client and opens its WebSocket, so that a wrong URL or password is reported immediately.
+    ///
+    /// After this first connection, the client reconnects automatically.
     pub async fn connect(self) -> Result<Client, Error> {
         let client = self.build()?;
         client.connected().await?;

@@ -1,4 +1,4 @@
-//! The application's handle. It holds no state of the protocol: commands go to the driver, which answers.
+//! The application's handle to a connection. It holds no protocol state, and sends commands to the driver task instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,18 +22,19 @@ use crate::live::{Board, BoardWriter, Live};
 use crate::query_stream::{QueryStream, StreamFormat};
 use crate::subscription::{Mailbox, MailboxWriter, Subscription};
 
-// Callers wait while the driver has this many to take.
+// The capacity of the command channel. Callers wait while it is full.
 const COMMANDS_MAX: usize = 64;
 
-/// A connection to KalamDB. Clones share it; it ends with [`close`](Self::close), or when the last clone and the last
-/// [`Subscription`] or [`Live`] is gone.
+/// A connection to KalamDB.
+///
+/// Clones are cheap and share one WebSocket. The connection closes on [`close`](Self::close), or when all clones and
+/// all of their [`Subscription`] and [`Live`] streams have been dropped.
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
 }
 
-/// What the handles of one client have in common. When it is dropped, the channel of commands closes and with it the
-/// driver ends.
+/// The state that all handles of one client share. Dropping it closes the command channel, which stops the driver.
 #[derive(Debug)]
 pub(crate) struct Shared {
     http: Arc<Http>,
@@ -42,49 +43,49 @@ pub(crate) struct Shared {
     pub signals: Arc<Signals>,
     link: watch::Receiver<Link>,
     request_timeout: Duration,
-    /// The last number given to a query or subscription.
+    /// The last id assigned to a query or subscription.
     numbers: AtomicU64,
 }
 
-/// Where the socket stands.
+/// The state of a client's WebSocket connection. Watch it with [`Client::link`].
 #[derive(Clone, Debug)]
 pub enum Link {
-    /// Not needed so far, or closed.
+    /// The WebSocket has not been needed yet, or has been closed.
     Offline,
+    /// The WebSocket is being opened or authenticated.
     Connecting,
-    Ready {
-        user: UserId,
-        role: Role,
-    },
-    /// Lost, or not to be had: another try follows.
+    /// The WebSocket is open and authenticated as `user`.
+    Ready { user: UserId, role: Role },
+    /// The connection was lost or could not be opened. The client will retry at `retry_at`.
     Waiting {
         error: Error,
         retry_at: Instant,
-        /// Failures since the socket was last ready.
+        /// The number of failures since the connection was last ready.
         failures: u32,
     },
-    /// Given up until the next use of the socket, or until a live query retries a provider's credentials.
-    Failed {
-        error: Error,
-    },
+    /// The client has stopped reconnecting. It starts again when the WebSocket is next used, or when a live query
+    /// retries a provider's credentials.
+    Failed { error: Error },
 }
 
-/// How a statement goes to the server.
+/// The transport that carries a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Transport {
+    /// One HTTP request per call.
     #[default]
     Http,
-    /// Saves the overhead of a request each. Without a `request_id`, a statement that was sent ends with the connection.
+    /// The client's WebSocket, which avoids the overhead of an HTTP request. If the connection is lost, a request in
+    /// flight fails unless it has a `request_id`.
     Socket,
 }
 
 impl Client {
-    /// Begins to describe a client of the server at `url`: `http://host:8080`, `https://…`, or the address of its socket.
+    /// Returns a builder for a client of the server at `url`, which is an `http`, `https`, `ws` or `wss` URL.
     pub fn builder(url: impl Into<String>) -> ClientBuilder {
         ClientBuilder::new(url)
     }
 
-    /// A client with default settings whose socket is open.
+    /// Creates a client with default settings and opens its WebSocket.
     pub async fn connect(url: impl Into<String>, auth: crate::Auth) -> Result<Self, Error> {
         Self::builder(url).auth(auth).connect().await
     }
@@ -100,7 +101,7 @@ impl Client {
         let (sender, link) = watch::channel(Link::Offline);
         let signals = Arc::new(Signals::default());
         let driver = Driver::new(parts, receiver, Arc::clone(&signals), sender);
-        // Owned by the channel of commands: it ends with it, and `close` waits for that.
+        // The task exits when the command channel closes, and `close` waits for that.
         runtime.spawn(driver.run());
         Self {
             shared: Arc::new(Shared {
@@ -115,25 +116,26 @@ impl Client {
         }
     }
 
-    /// Signs in unless that has happened, and gives the token in use. None: the client has no credentials.
+    /// Signs in if necessary and returns the current access token, or `None` if the client has no credentials.
     pub async fn sign_in(&self) -> Result<Option<String>, Error> {
         let token = self.shared.tokens.any().await?;
         Ok(token.map(|token| token.as_str().to_owned()))
     }
 
-    /// Address of the server that answered last, else of the first one.
+    /// Returns the URL of the server that last responded over HTTP, or of the first server if none has.
     #[must_use]
     pub fn address(&self) -> &str {
         self.shared.http.address()
     }
 
-    /// Asks a server how it is, without credentials.
+    /// Calls the server's health check, which needs no credentials.
     pub async fn health(&self) -> Result<HealthResponse, Error> {
         self.shared.http.health().await
     }
 
-    /// Runs one SELECT and gives the bytes of its answer as they come, without the limits on the size of a result. An
-    /// answer that breaks off ends with an error: whoever reads to the end without one has all of it.
+    /// Runs one SELECT and streams its result as bytes, without the usual limits on result size.
+    ///
+    /// A truncated response ends the stream with an error, so a stream that ends without one is complete.
     pub async fn query_stream(
         &self,
         request: SqlRequest,
@@ -143,7 +145,7 @@ impl Client {
         http.sql_stream(&request, format, tokens).await
     }
 
-    /// Runs one or several statements over HTTP. `params` are the values of `$1`, `$2`, …
+    /// Runs one or more statements over HTTP. `params` are the values of `$1`, `$2`, …
     pub async fn query(
         &self,
         sql: impl Into<String>,
@@ -152,7 +154,7 @@ impl Client {
         self.request(request(sql, params), Transport::Http).await
     }
 
-    /// As [`query`](Self::query), over the socket.
+    /// Like [`query`](Self::query), but over the WebSocket. See [`Transport::Socket`].
     pub async fn query_over_socket(
         &self,
         sql: impl Into<String>,
@@ -161,7 +163,7 @@ impl Client {
         self.request(request(sql, params), Transport::Socket).await
     }
 
-    /// Runs statements with everything that can be said about them.
+    /// Runs a request with full control over its default namespace, idempotency key and transport.
     pub async fn request(
         &self,
         request: SqlRequest,
@@ -173,7 +175,7 @@ impl Client {
         }
     }
 
-    /// `wait` is how long the statement is meant to take, beyond the timeout of requests.
+    /// Runs a request over the WebSocket. `wait` extends the request timeout, for a statement that long-polls.
     pub(crate) async fn request_over_socket(
         &self,
         request: SqlRequest,
@@ -206,7 +208,9 @@ impl Client {
         accept(response?)
     }
 
-    /// Follows a query, event by event. Whatever is wrong with it shows as the stream's last item.
+    /// Subscribes to a query and returns its events: the initial snapshot in batches, then each change.
+    ///
+    /// An error in the query, such as invalid SQL, is reported as the stream's last item.
     pub async fn subscribe(
         &self,
         sql: impl Into<String>,
@@ -217,14 +221,14 @@ impl Client {
         let writer = MailboxWriter(Arc::clone(&mailbox));
         let request = self.live_query(sql, params, options, Delivery::Events);
         let id = request.id.clone();
-        // Before the command is sent: dropping this future must not leave a subscription behind.
+        // Create the handle first, so that dropping this future cannot leak the subscription.
         let subscription = Subscription::new(id, mailbox, Arc::clone(&self.shared));
         let command = Command::Subscribe { request, writer };
         self.shared.send(command).await?;
         Ok(subscription)
     }
 
-    /// Follows a query, as the rows that it has.
+    /// Starts a live query and returns a stream of its complete result, which is updated as rows change.
     pub async fn live(&self, sql: impl Into<String>, params: &[Json]) -> Result<Live, Error> {
         let board = Arc::new(Board::default());
         let writer = BoardWriter(Arc::clone(&board));
@@ -252,31 +256,31 @@ impl Client {
         }
     }
 
-    /// Where the socket stands, and when that changes.
+    /// Returns a receiver that watches the state of the WebSocket connection.
     #[must_use]
     pub fn link(&self) -> watch::Receiver<Link> {
         self.shared.link.clone()
     }
 
-    /// What the platform knows about the network; shortens the wait for a lost connection.
+    /// Passes on a network change that the platform has reported, which can shorten the wait before a reconnect.
     pub fn network(&self, hint: NetworkHint) {
         self.shared.signals.send(Signal::Network(hint));
     }
 
-    /// Ends all subscriptions and queries, says goodbye to the server, and returns when that is done.
+    /// Closes all subscriptions, fails pending WebSocket queries, and waits for the connection to close gracefully.
     pub async fn close(&self) {
         self.shared.signals.send(Signal::Close);
         let mut link = self.link();
         while link.changed().await.is_ok() {}
     }
 
-    /// Cuts the connection as a broken network would.
+    /// Drops the connection abruptly, to simulate a network failure in tests.
     #[doc(hidden)]
     pub fn break_connection(&self) {
         self.shared.signals.send(Signal::Break);
     }
 
-    /// Opens the socket. Each server is tried once.
+    /// Opens the WebSocket, trying each server once.
     pub(crate) async fn connected(&self) -> Result<(), Error> {
         let (reply, answer) = oneshot::channel();
         self.shared.send(Command::Connect { reply }).await?;
@@ -294,9 +298,9 @@ impl Shared {
     }
 }
 
-/// Cancels a query whose caller does not wait any more.
+/// A guard that cancels a query if its caller stops waiting.
 struct Waiting<'a> {
-    /// None once there is an answer.
+    /// `None` once the response has arrived.
     id: Option<QueryId>,
     signals: &'a Signals,
 }

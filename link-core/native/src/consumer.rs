@@ -1,4 +1,4 @@
-//! Consuming a topic as a worker of a group: the loop that `docs/reference/topics.md` describes, over the client's socket.
+//! The topic consumer API. It runs the loop that `docs/reference/topics.md` describes over the client's WebSocket.
 
 mod event;
 mod statements;
@@ -13,20 +13,22 @@ use statements::Group;
 use crate::client::Client;
 use crate::error::Error;
 
-const CONCURRENCY_DEFAULT: NonZeroU16 = NonZeroU16::new(16).expect("it is not zero");
+const CONCURRENCY_DEFAULT: NonZeroU16 = NonZeroU16::new(16).expect("16 is not zero");
 
-/// Where a group begins. It counts only when the group consumes for the first time.
+/// The position at which a new consumer group starts. An existing group ignores it and continues from its stored
+/// position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// At the oldest message that the topic has.
+    /// The oldest message that the topic retains.
     #[default]
     Earliest,
-    /// With the messages that come from then on.
+    /// The first message published after the group is created.
     Latest,
+    /// The message at this offset.
     Offset(u64),
 }
 
-/// A worker that has not begun; made by [`Client::consume`].
+/// A configured topic consumer, created by [`Client::consume`]. It does nothing until it is [`run`](Self::run).
 #[derive(Clone, Debug)]
 #[must_use = "nothing is consumed before `run`"]
 pub struct Consumer {
@@ -39,7 +41,9 @@ pub struct Consumer {
 }
 
 impl Client {
-    /// Describes a worker of `group` for a topic, whose name is written as in SQL. It needs the role `service` or a higher one.
+    /// Creates a consumer of `topic` in the consumer group `group`.
+    ///
+    /// `topic` is written as in SQL. Consuming requires the role `service` or higher.
     pub fn consume(&self, topic: impl Into<String>, group: impl Into<String>) -> Consumer {
         Consumer {
             client: self.clone(),
@@ -53,11 +57,12 @@ impl Client {
 }
 
 impl Consumer {
+    /// Sets the position at which a new consumer group starts. The default is [`Start::Earliest`].
     pub fn start(self, start: Start) -> Self {
         Self { start, ..self }
     }
 
-    /// How many handlers run at a time, each for another user: 16 by default.
+    /// Sets the number of handlers that run concurrently, each for a different user. The default is 16.
     pub fn concurrency(self, concurrency: NonZeroU16) -> Self {
         Self {
             concurrency,
@@ -65,18 +70,20 @@ impl Consumer {
         }
     }
 
-    /// The namespace of a topic whose name has none.
+    /// Sets the namespace of an unqualified topic name.
     pub fn namespace(self, namespace: impl Into<String>) -> Self {
         let namespace = Some(namespace.into());
         Self { namespace, ..self }
     }
 
-    /// Calls `handler` for each message, at least once and in order per user, across lost connections. `Ok` acknowledges the
-    /// message. After `Err`, which is logged, it comes again with a growing delay, and only its user waits for that. A handler is
-    /// dropped when its message goes to another worker.
+    /// Calls `handler` for each message, at least once and in order per user, and reconnects as needed.
     ///
-    /// Returns only with an error that asking again does not end. If the future is dropped, its messages go to other workers when
-    /// the client is closed, or after a minute.
+    /// Returning `Ok` acknowledges the message. An `Err` is logged, and the message is redelivered with exponential
+    /// backoff, which delays only that user's messages. A handler's future is dropped if its message is reassigned to
+    /// another consumer.
+    ///
+    /// This method returns only on an error that cannot be retried. If its future is dropped, the unacknowledged
+    /// messages are redelivered when the client closes, or after a minute.
     pub async fn run<F, E>(self, handler: impl FnMut(Event) -> F) -> Result<(), Error>
     where
         F: Future<Output = Result<(), E>>,
@@ -85,8 +92,10 @@ impl Consumer {
         self.run_until(std::future::pending(), handler).await
     }
 
-    /// [`run`](Self::run) until `stop`. Then it takes no more messages, and returns when the handlers have ended and the server
-    /// knows, or cannot be told.
+    /// Like [`run`](Self::run), but shuts down gracefully when `stop` completes.
+    ///
+    /// The consumer then takes no new messages, waits for the running handlers, and makes a final attempt to report
+    /// their outcomes to the server.
     pub async fn run_until<F, E>(
         self,
         stop: impl Future<Output = ()>,

@@ -1,7 +1,8 @@
-//! One task: the socket, the timer and the session. What the session wants is done; what happens is told to it.
+//! The task that connects a [`Session`] to tokio. It owns the socket and the timer, performs the session's outputs, and
+//! feeds events back to it.
 //!
-//! Decides nothing about the protocol. On its own it only holds back commands while much waits to be sent, and
-//! reconnects for live queries whose credentials were rejected.
+//! The driver makes no protocol decisions. It only adds backpressure while the send queue is full, and reconnects for
+//! live queries whose credentials were rejected.
 
 mod auth_recovery;
 mod backpressure;
@@ -42,13 +43,13 @@ use dial::Dialled;
 pub(crate) use signals::{Signal, Signals};
 use socket::{Received, Socket};
 
-// While this many messages wait to be sent, callers wait too.
+// While this many messages are queued for sending, the driver takes no more commands.
 const OUTBOX_MESSAGES_MAX: usize = 64;
 
-/// What the application wants, in order.
+/// A request from a client handle to the driver. Commands are processed in order.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Answered when the socket is ready, or when every server was tried.
+    /// Opens the socket. The reply is sent when it is ready, or when every server has been tried.
     Connect {
         reply: oneshot::Sender<Result<(), Error>>,
     },
@@ -66,18 +67,19 @@ pub(crate) enum Command {
     },
 }
 
-/// What a driver is made of.
+/// The dependencies and settings of a driver.
 pub(crate) struct Parts {
     pub session: Session,
     pub tokens: Arc<Tokens>,
     pub tls: Arc<ClientConfig>,
-    /// How many servers there are.
+    /// The number of configured servers.
     pub addresses: usize,
-    /// Rows that may wait for the reader of a subscription.
+    /// The maximum number of unread rows per subscription.
     pub buffer_rows: usize,
     pub backoff: BackoffOptions,
 }
 
+/// The state of the driver task.
 pub(crate) struct Driver {
     parts: Parts,
     clock: Clock,
@@ -85,27 +87,27 @@ pub(crate) struct Driver {
     signals: Arc<Signals>,
     link: watch::Sender<Link>,
     connection: Connection,
-    /// The application is asked for a token.
+    /// The token request in flight.
     asking: Option<BoxFuture<'static, Result<Token, Error>>>,
-    /// What the server saw last.
+    /// The token that was last sent to the server.
     given: Option<Token>,
-    /// Why there was no token, which the session knows only as text.
+    /// The error of the last failed token request. The session keeps only its text.
     no_token: Option<Error>,
-    /// Failures since the link was last ready.
+    /// The number of failures since the connection was last ready.
     failures: u32,
     recovery: Recovery,
-    /// Sockets that say goodbye, each for a limited time.
+    /// Sockets that are in their closing handshake, which has a timeout.
     closing: JoinSet<()>,
     readers: BTreeMap<SubscriptionId, Reader>,
     replies: BTreeMap<QueryId, oneshot::Sender<Result<SqlResponse, Error>>>,
-    /// Who waits for the socket.
+    /// The callers that are waiting for the connection.
     connects: Vec<oneshot::Sender<Result<(), Error>>>,
-    /// What the session is to be told next; drained after each event.
+    /// The session's pending inputs, which are drained after each event.
     inputs: VecDeque<Input>,
     deadline: Option<Instant>,
 }
 
-/// The one socket.
+/// The state of the driver's only socket.
 enum Connection {
     None,
     Dialling {
@@ -115,13 +117,13 @@ enum Connection {
     Open(Socket),
 }
 
-/// Who reads a live query.
+/// The destination of a live query's updates.
 enum Reader {
     Events(Feed),
     Rows(BoardWriter),
 }
 
-/// What the driver waits for.
+/// An event that wakes the driver.
 enum Event {
     Command(Command),
     Signals,
@@ -129,21 +131,21 @@ enum Event {
     Received(Received),
     Token(Result<Token, Error>),
     Timer,
-    /// It is time to try the credentials again.
+    /// The credentials are due to be retried.
     Recover,
-    /// A socket has said goodbye.
+    /// A socket has finished its closing handshake.
     Goodbye,
-    /// No handle is left.
+    /// All client handles have been dropped.
     Unowned,
 }
 
-/// Whether to go on.
+/// Whether the driver's loop continues.
 enum Flow {
     Continue,
     Stop,
 }
 
-/// The session's time: milliseconds since the driver began.
+/// The session's clock, in milliseconds since the driver started.
 #[derive(Clone, Copy, Debug)]
 struct Clock(Instant);
 
@@ -153,7 +155,7 @@ impl Clock {
     }
 
     fn instant(self, at: Millis) -> Instant {
-        // A point that never comes, for what an instant cannot hold.
+        // A stand-in for deadlines that overflow an `Instant`.
         const FAR: Duration = Duration::from_secs(365 * 24 * 3_600);
         let after = Duration::from_millis(at.0);
         self.0
@@ -351,7 +353,7 @@ impl Driver {
             Received::Frame(frame) => self.inputs.push_back(Input::Frame { connection, frame }),
             Received::Closed { code, reason } => {
                 if let Some(socket) = self.take_socket(connection) {
-                    // Answers the server's goodbye.
+                    // Complete the closing handshake that the server started.
                     self.closing.spawn(socket.close(None));
                 }
                 self.inputs.push_back(Input::Closed {
@@ -382,7 +384,7 @@ impl Driver {
         });
     }
 
-    /// Tells the session what has happened, and does what it wants.
+    /// Feeds the pending inputs to the session and performs its outputs.
     fn settle(&mut self) {
         while let Some(input) = self.inputs.pop_front() {
             let now = self.clock.now();
@@ -436,7 +438,7 @@ impl Driver {
         self.asking = Some(tokens.for_socket(reason, self.given.clone()).boxed());
     }
 
-    /// The socket, if it is open; one that is about to be is given up.
+    /// Takes the socket of `connection` if it is open, and abandons it if it is still opening.
     fn take_socket(&mut self, connection: ConnectionId) -> Option<Socket> {
         match std::mem::replace(&mut self.connection, Connection::None) {
             Connection::Open(socket) if socket.connection == connection => Some(socket),
@@ -449,7 +451,7 @@ impl Driver {
     }
 
     fn break_connection(&mut self) {
-        let message = "cut".to_owned();
+        let message = "connection dropped".to_owned();
         match std::mem::replace(&mut self.connection, Connection::None) {
             Connection::None => {}
             Connection::Dialling { id, .. } => self.inputs.push_back(Input::Failed {
@@ -479,18 +481,18 @@ impl Driver {
             SessionEvent::Subscription { id, event } => self.subscription_event(id, event),
             SessionEvent::Query { id, outcome } => {
                 if let Some(reply) = self.replies.remove(&id) {
-                    // Nobody may wait any more.
+                    // The caller may have stopped waiting.
                     let response = outcome.and_then(|text| read_answer(&text));
                     let _ = reply.send(response.map_err(|error| self.unanswered(error)));
                 }
             }
             SessionEvent::ServerRefused { code, message } => {
-                tracing::warn!(code = code.as_str(), %message, "the server refused a message");
+                tracing::warn!(code = code.as_str(), %message, "the server rejected a message");
             }
         }
     }
 
-    /// What the caller of a query is told: if the session failed before it was sent, why.
+    /// Converts a query error. If the session failed before the query was sent, returns the cause of that failure.
     fn unanswered(&self, error: QueryError) -> Error {
         match (&error, &*self.link.borrow()) {
             (QueryError::NotSent, Link::Failed { error }) => error.clone(),
@@ -498,10 +500,10 @@ impl Driver {
         }
     }
 
-    /// Tells those who wait for the socket.
+    /// Replies to all callers that are waiting for the connection.
     fn connected(&mut self, result: &Result<(), Error>) {
         for reply in self.connects.drain(..) {
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = reply.send(result.clone());
         }
     }
@@ -509,7 +511,7 @@ impl Driver {
     fn disconnected(&mut self, reason: DisconnectReason, retry_at: Option<Millis>) {
         tracing::debug!(%reason, "disconnected");
         self.failures = self.failures.saturating_add(1);
-        // The session tries once more, with other credentials.
+        // The session retries these immediately, with new credentials.
         let is_about_credentials = matches!(
             reason,
             DisconnectReason::Refused { .. } | DisconnectReason::Expired
@@ -569,7 +571,7 @@ impl Driver {
             (SubscriptionEvent::Ended(error), reader) => {
                 reader.end(&Error::from(error));
                 self.readers.remove(&id);
-                // The session keeps rows for those who come for them.
+                // The session retains the rows until the subscription is removed.
                 self.inputs.push_back(Input::Unsubscribe { id });
             }
             (event, Reader::Events(feed)) => self.inputs.extend(feed.take(event)),
@@ -577,13 +579,13 @@ impl Driver {
         }
     }
 
-    /// Ends everything and says goodbye.
+    /// Disconnects gracefully and fails everything that is pending.
     async fn stop(mut self) {
         self.commands.close();
         self.connects.clear();
         self.inputs.push_back(Input::Disconnect);
         self.settle();
-        // Dropping what is left tells its owners, commands that nobody took included.
+        // Dropping the readers, replies and unprocessed commands notifies their owners.
         self.readers.clear();
         self.replies.clear();
         while self.commands.try_recv().is_ok() {}
@@ -601,7 +603,7 @@ impl Reader {
     }
 }
 
-/// Never completes without a deadline.
+/// Sleeps until `deadline`, or forever if there is none.
 async fn alarm(deadline: Option<Instant>) {
     match deadline {
         None => pending().await,

@@ -1,4 +1,4 @@
-//! What can go wrong for the application.
+//! The client's error type.
 
 use std::sync::Arc;
 
@@ -10,103 +10,122 @@ use kalam_link_core::session::{
 
 use crate::auth::ProviderError;
 
-/// Why an operation failed. Cheap to clone, since one failure may end many subscriptions.
+/// An error from any client operation. It is cheap to clone, because one failure can affect many subscriptions.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    #[error("not the address of a server: `{address}`: {problem}")]
+    /// A server URL is invalid.
+    #[error("invalid server URL `{address}`: {problem}")]
     Address {
         address: String,
         problem: AddressProblem,
     },
+    /// The default TLS configuration could not be created.
     #[error("cannot set up TLS")]
     Tls(#[source] Arc<rustls::Error>),
+    /// The HTTP client could not be created.
     #[error("cannot set up the HTTP client")]
     Setup(#[source] Arc<reqwest::Error>),
-    #[error("the system gave no random number")]
+    /// The operating system provided no seed for the backoff jitter.
+    #[error("cannot get a random number from the operating system")]
     Random(#[source] getrandom::Error),
-    #[error("a client needs a tokio runtime with I/O and time")]
+    /// The client was built outside a tokio runtime.
+    #[error("a client needs a tokio runtime with I/O and timers enabled")]
     NoRuntime,
-    /// If the request was sent, it may have been executed.
-    #[error("no answer from {address}")]
+    /// The HTTP request failed without a response. If it was sent, it may have been executed.
+    #[error("no response from {address}")]
     Unreachable {
         address: String,
         #[source]
         source: Arc<reqwest::Error>,
     },
-    /// The request may have been executed.
-    #[error("no answer within {timeout_ms} ms")]
+    /// The response did not arrive in time. The request may have been executed.
+    #[error("no response within {timeout_ms} ms")]
     Timeout { timeout_ms: u64 },
-    /// The rows so far are a part of the result. The server breaks an answer off when the statement fails on its way; its
-    /// log says why.
-    #[error("the answer from {address} broke off before its end")]
+    /// A streamed result was truncated, so the rows received so far are incomplete.
+    ///
+    /// The server aborts the response if the statement fails midway, and writes the reason to its log.
+    #[error("the response from {address} was truncated")]
     BrokenOff {
         address: String,
         #[source]
         source: Arc<reqwest::Error>,
     },
-    /// Not in the form in which a KalamDB server answers.
-    #[error("unexpected answer from {address} with status {status}: {body}")]
+    /// The response does not have KalamDB's format. It may come from a proxy.
+    #[error("unexpected response from {address} with status {status}: {body}")]
     UnexpectedAnswer {
         address: String,
         status: u16,
-        /// Its beginning.
+        /// The start of the response body.
         body: String,
     },
-    #[error("the server reported an error without its reason")]
+    /// The response has an error status but no error object.
+    #[error("the server reported an error without a reason")]
     NoReason,
-    /// The server executed or refused the statement and said why not.
+    /// The server rejected a statement, or the statement failed.
     #[error("{error}")]
     Server {
         error: ServerError,
-        /// Results of the statements before the one that failed.
+        /// The results of the statements before the one that failed.
         completed: Vec<QueryResult>,
     },
-    /// The server refused user name, password or refresh token.
+    /// The server rejected the user name, password or refresh token.
     #[error("cannot sign in: {message}")]
     SignIn {
         status: u16,
-        /// The server's word for it: `unauthorized`, `account_locked`, …
+        /// The server's error code, such as `unauthorized` or `account_locked`.
         reason: String,
         message: String,
     },
-    #[error("the provider of credentials failed: {0}")]
+    /// The [`Auth::provider`](crate::Auth::provider) callback returned an error.
+    #[error("the token provider failed: {0}")]
     Provider(#[from] ProviderError),
-    #[error("the socket needs credentials, and there are none")]
+    /// The WebSocket was used with [`Auth::none`](crate::Auth::none).
+    #[error("the WebSocket needs credentials, but none are configured")]
     NoCredentials,
-    #[error("the token has ended, and there is no way to a newer one")]
+    /// The token passed to [`Auth::jwt`](crate::Auth::jwt) has expired.
+    #[error("the token has expired and cannot be renewed")]
     TokenEnded,
-    /// The connection was not there or was lost; the client goes on trying.
+    /// The WebSocket could not be opened, or was lost. The client keeps reconnecting.
     #[error(transparent)]
     Disconnected(#[from] DisconnectReason),
-    /// The client gave up; the next use of the socket begins anew.
+    /// The client has stopped reconnecting. The next use of the WebSocket starts a new connection.
     #[error(transparent)]
     Session(#[from] SessionError),
+    /// A live query or subscription failed.
     #[error(transparent)]
     Subscription(#[from] SubscriptionError),
+    /// A query over the WebSocket has no result.
     #[error(transparent)]
     Query(#[from] QueryError),
-    #[error("not the name of a topic: `{0}`")]
+    /// The topic passed to [`Client::consume`](crate::Client::consume) is not a SQL name.
+    #[error("invalid topic name: `{0}`")]
     TopicName(String),
+    /// The client has been closed.
     #[error("the client is closed")]
     Closed,
 }
 
-/// What is wrong with an address.
+/// The reason why a server URL is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressProblem {
-    #[error("it cannot be read")]
+    /// The URL cannot be parsed.
+    #[error("it is malformed")]
     Malformed,
-    #[error("its scheme is none of http, https, ws and wss")]
+    /// The scheme is not `http`, `https`, `ws` or `wss`.
+    #[error("its scheme must be http, https, ws or wss")]
     Scheme,
-    #[error("credentials belong into `Auth`")]
+    /// The URL contains a user name or password.
+    #[error("pass credentials with `Auth`, not in the URL")]
     Credentials,
-    #[error("nothing may follow `?` or `#`")]
+    /// The URL has a query string or a fragment.
+    #[error("it cannot have a query string or a fragment")]
     Query,
 }
 
 impl Error {
-    /// The server's code, which never changes: `TABLE_NOT_FOUND`, `INVALID_SQL`, …
+    /// Returns the server's stable error code, such as `TABLE_NOT_FOUND` or `INVALID_SQL`. Client-side errors have
+    /// none.
     #[must_use]
     pub fn code(&self) -> Option<&str> {
         match self {
@@ -135,7 +154,7 @@ impl Error {
         }
     }
 
-    /// What the server suggests.
+    /// Returns the server's advice on how to fix the error, if there is any.
     #[must_use]
     pub fn hint(&self) -> Option<&str> {
         match self {
@@ -144,7 +163,7 @@ impl Error {
         }
     }
 
-    /// Whether asking for credentials again may help.
+    /// Returns whether requesting credentials again may succeed.
     pub(crate) fn credentials_failure(&self) -> CredentialsFailure {
         const TOO_MANY_REQUESTS: u16 = 429;
         const SERVER_ERRORS: u16 = 500;

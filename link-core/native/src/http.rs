@@ -1,4 +1,4 @@
-//! Requests over HTTP, to the first server that can be reached.
+//! Sends HTTP requests to the first reachable server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,28 +20,28 @@ use crate::query_stream::{QueryStream, StreamFormat};
 
 const UNAUTHORIZED: u16 = 401;
 
-// Long enough for any stream: how long it may be silent is the stream's affair.
+// Effectively no limit. A stream has its own idle timeout instead.
 const STREAM_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
-/// How long requests may take.
+/// The connect and request timeouts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
     pub connect: Duration,
     pub request: Duration,
 }
 
-/// Sends requests; knows nothing of tokens.
+/// An HTTP client with failover between servers. It stores no tokens.
 #[derive(Debug)]
 pub(crate) struct Http {
     client: reqwest::Client,
-    /// At least one.
+    /// The servers' base URLs. There is at least one.
     addresses: Vec<String>,
-    /// Index of the one that answered last.
+    /// The index of the server that last responded.
     preferred: AtomicUsize,
     timeouts: Timeouts,
 }
 
-/// What came back.
+/// A fully read HTTP response.
 struct Answer {
     address: String,
     status: u16,
@@ -88,7 +88,7 @@ impl Http {
             .connect_timeout(timeouts.connect)
             .timeout(timeouts.request)
             .tcp_nodelay(true)
-            // Sockets use none either, and a token must go to nobody but its server.
+            // The WebSocket uses no proxy either, and a token must be sent only to its own server.
             .no_proxy()
             .redirect(Policy::none())
             .build()
@@ -101,19 +101,19 @@ impl Http {
         })
     }
 
-    /// The one that answered last.
+    /// Returns the URL of the server that last responded.
     pub fn address(&self) -> &str {
         &self.addresses[self.preferred.load(Ordering::Relaxed)]
     }
 
-    /// Trades user name and password for tokens.
+    /// Signs in with a user name and password.
     pub async fn login(&self, user: &str, password: &str) -> Result<LoginResponse, Error> {
         self.send(|base| HttpRequest::login(base, user, password))
             .await?
             .session()
     }
 
-    /// Exchanges the token of an OIDC provider for a session.
+    /// Exchanges an OIDC provider's token for a session.
     pub async fn exchange(&self, token: &Token) -> Result<LoginResponse, Error> {
         self.send(|base| HttpRequest::exchange(base, token.as_str()))
             .await?
@@ -125,14 +125,15 @@ impl Http {
         health_reply(answer.status, &answer.body).map_err(|error| answer.error(error))
     }
 
-    /// Trades a refresh token for new tokens.
+    /// Exchanges a refresh token for new tokens.
     pub async fn refresh(&self, refresh: &Token) -> Result<LoginResponse, Error> {
         self.send(|base| HttpRequest::refresh(base, refresh.as_str()))
             .await?
             .session()
     }
 
-    /// Runs SQL. A token that the server refuses is renewed once: nothing was executed.
+    /// Runs SQL. If the server rejects the token, renews it and retries once, which is safe because nothing was
+    /// executed.
     pub async fn sql(
         &self,
         request: &SqlRequest,
@@ -155,7 +156,7 @@ impl Http {
             .await
     }
 
-    /// Runs a SELECT whose answer is read bit by bit.
+    /// Runs a SELECT and streams its result.
     pub async fn sql_stream(
         self: &Arc<Self>,
         request: &SqlRequest,
@@ -182,7 +183,7 @@ impl Http {
         answer.result()?;
         Err(answer.error(ReplyError::Unexpected {
             status: answer.status,
-            shown: "the rows in another form than the one asked for".to_owned(),
+            shown: "the rows are not in the requested format".to_owned(),
         }))
     }
 
@@ -211,7 +212,8 @@ impl Http {
         self.read(address, response).await
     }
 
-    /// Goes on to the next server only while there is no connection, since a request must not be executed twice.
+    /// Sends a request. It fails over to the next server only on a connect error, so that a request never executes
+    /// twice.
     async fn open(
         &self,
         request: impl Fn(&str) -> RequestBuilder,
@@ -228,7 +230,7 @@ impl Http {
                     return Ok((address, response));
                 }
                 Err(error) if error.is_connect() && attempt < self.addresses.len() => {
-                    tracing::debug!(%address, %error, "server cannot be reached");
+                    tracing::debug!(%address, %error, "server is unreachable");
                 }
                 Err(error) => return Err(self.failed(address, error)),
             }
@@ -270,7 +272,7 @@ impl Http {
         }
         Error::Unreachable {
             address: address.to_owned(),
-            // The address is named already.
+            // The error already includes the URL.
             source: Arc::new(error.without_url()),
         }
     }
@@ -280,7 +282,7 @@ pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Tells failed answers from others.
+/// Converts a response with an error status to an [`Error`].
 pub(crate) fn accept(response: SqlResponse) -> Result<SqlResponse, Error> {
     match (response.status, response.error) {
         (Status::Success, error) => Ok(SqlResponse { error, ..response }),

@@ -1,7 +1,15 @@
-//! The KalamDB client for Rust: drives `kalam-link-core` with tokio.
+//! The KalamDB client for Rust and tokio.
 //!
-//! A [`Client`] runs SQL over HTTP or over a WebSocket, and keeps queries live over that one socket. The protocol, when
-//! to connect again and where to go on are the core's; this crate owns the sockets, the timers and the credentials.
+//! A [`Client`] runs SQL over HTTP or a WebSocket, and multiplexes live queries and topic consumers over that WebSocket.
+//! It reconnects, resumes subscriptions and renews tokens automatically.
+//!
+//! | To | Use |
+//! |---|---|
+//! | run statements | [`Client::query`], [`Client::request`] |
+//! | stream a large result | [`Client::query_stream`] |
+//! | keep a query's result up to date | [`Client::live`] |
+//! | receive individual changes | [`Client::subscribe`] |
+//! | consume a topic | [`Client::consume`] |
 //!
 //! ```no_run
 //! use futures::StreamExt as _;
@@ -24,7 +32,8 @@
 //! # }
 //! ```
 //!
-//! `docs/sdk/sdk.md` is the guide.
+//! The guide is `docs/sdk/sdk.md` in the repository. The protocol itself is implemented by `kalam-link-core`, and this
+//! crate provides its sockets, timers and credentials.
 
 mod auth;
 mod builder;

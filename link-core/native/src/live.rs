@@ -1,4 +1,4 @@
-//! A live query as its current rows, and the board on which the driver writes them.
+//! The [`Live`] stream, and the shared row cache through which the driver updates it.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -16,13 +16,14 @@ use crate::client::Shared;
 use crate::driver::Signal;
 use crate::error::Error;
 
-/// The rows of a live query, and a stream of how they are after they changed.
+/// A live query: a stream that yields the query's complete result each time it changes.
 ///
-/// The stream begins when the first load is complete. Changes that come faster than it is read are one item. The last
-/// item is an error, after which the last rows can still be read; dropping it unsubscribes.
+/// The first item arrives when the initial snapshot is complete. Changes that happen faster than the stream is read are
+/// merged into one item, so a slow reader never falls behind. Dropping the stream unsubscribes.
 ///
-/// One error does not end the stream: if the server rejects the tokens of an [`Auth::provider`](crate::Auth::provider), the
-/// stream yields that error once, and continues when the provider returns a valid token.
+/// An error ends the stream, but [`rows`](Self::rows) still returns the last rows. There is one exception: if the
+/// server rejects the tokens of an [`Auth::provider`](crate::Auth::provider), the stream yields that error once, and
+/// continues when the provider returns a valid token.
 #[derive(Debug)]
 #[must_use = "a live query ends when it is dropped"]
 pub struct Live {
@@ -31,12 +32,12 @@ pub struct Live {
     shared: Arc<Shared>,
 }
 
-/// Rows at one moment.
+/// The result of a live query at one point in time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LiveSnapshot {
-    /// In order: that of ORDER BY, then that of the key.
+    /// The rows, sorted by ORDER BY and then by primary key.
     pub rows: Vec<Arc<Row>>,
-    /// How far they are to be trusted.
+    /// Whether the rows are up to date.
     pub status: LiveStatus,
 }
 
@@ -45,24 +46,25 @@ impl Live {
         Self { id, board, shared }
     }
 
-    /// The rows that there are, complete or not.
+    /// Returns the current rows, which are incomplete during the initial load.
     #[must_use]
     pub fn rows(&self) -> Vec<Arc<Row>> {
         self.board.lock().rows()
     }
 
+    /// Returns whether the rows are up to date.
     #[must_use]
     pub fn status(&self) -> LiveStatus {
         self.board.lock().status
     }
 
-    /// The selected columns; empty before the server acknowledged the query.
+    /// Returns the selected columns, which are empty until the server has acknowledged the query.
     #[must_use]
     pub fn schema(&self) -> Vec<Field> {
         self.board.lock().schema.clone()
     }
 
-    /// Unsubscribes, as dropping does.
+    /// Unsubscribes. This is the same as dropping the stream.
     pub fn close(self) {}
 }
 
@@ -83,13 +85,13 @@ impl Drop for Live {
     }
 }
 
-/// A copy of the session's rows for the reader. Rows are shared, the map is its own: the driver writes only what
-/// changed, and the reader pays for the snapshots.
+/// The reader's copy of the session's rows. It shares the rows but has its own map, so the driver writes only what
+/// changed and the reader pays for each snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Board(Mutex<Contents>);
 
-/// The driver's side, which ends the board when it is dropped: whatever becomes of the driver, the reader does not wait
-/// for ever.
+/// The driver's handle to a row cache. Dropping it fails the stream, so the reader never waits forever for a driver
+/// that has exited.
 #[derive(Debug)]
 pub(crate) struct BoardWriter(pub Arc<Board>);
 
@@ -107,22 +109,23 @@ impl Drop for BoardWriter {
     }
 }
 
+/// The state of a row cache.
 #[derive(Debug, Default)]
 struct Contents {
     rows: BTreeMap<Position, Arc<Row>>,
     schema: Vec<Field>,
     status: LiveStatus,
-    /// Of the session's rows, up to which `rows` are the same.
+    /// The version of the session's rows that `rows` matches.
     version: u64,
     load: FirstLoad,
     news: News,
     reader: Option<Waker>,
-    /// An error that the reader has not seen, and that does not end the stream.
+    /// An unreported error that does not end the stream.
     interruption: Option<Error>,
     end: End,
 }
 
-/// Whether the rows were ever complete: before that the reader gets none, also if the connection is lost meanwhile.
+/// Whether the rows have ever been complete. Until then the stream yields no rows, even if the connection is lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum FirstLoad {
     #[default]
@@ -130,7 +133,7 @@ enum FirstLoad {
     Complete,
 }
 
-/// Whether there is something that the reader has not seen.
+/// Whether there are changes that the reader has not seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum News {
     #[default]
@@ -138,13 +141,14 @@ enum News {
     Some,
 }
 
+/// The termination state of the stream.
 #[derive(Debug, Default)]
 enum End {
     #[default]
     None,
     Failed(Error),
     Told,
-    /// Nobody reads any more.
+    /// The reader was dropped.
     Abandoned,
 }
 
@@ -186,7 +190,7 @@ impl Contents {
 }
 
 impl Board {
-    /// Catches up with the session's rows.
+    /// Copies the changes from the session's rows and wakes the reader.
     pub fn update(&self, rows: &LiveRows) {
         let mut contents = self.lock();
         contents.follow(rows);
@@ -205,7 +209,7 @@ impl Board {
         }
     }
 
-    /// The rows stay. Only the first end counts.
+    /// Ends the stream with `error`, keeping the rows. Later calls are ignored.
     pub fn end(&self, error: Error) {
         let mut contents = self.lock();
         if let End::None = contents.end {
@@ -251,12 +255,12 @@ impl Board {
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
-        // What is done under the lock does not fail half way.
+        // No operation under the lock can fail halfway, so a poisoned state is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Wakes the reader, without the lock.
+/// Releases the lock and then wakes the reader.
 fn wake(mut contents: MutexGuard<'_, Contents>) {
     let reader = contents.reader.take();
     drop(contents);

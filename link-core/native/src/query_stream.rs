@@ -1,4 +1,4 @@
-//! The answer of one SELECT, bit by bit. What the bytes mean is the reader's affair; whether they are all there is not.
+//! Streams the result of one SELECT. The application decodes the bytes, and this module detects a truncated response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use reqwest::Response;
 use crate::error::Error;
 use crate::http::millis;
 
-/// How the rows are written.
+/// The format of a streamed result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamFormat {
-    /// Arrow IPC; the metadata `kalam:type` of a field names the column's type.
+    /// An Arrow IPC stream. Each field's `kalam:type` metadata names its SQL type.
     Arrow,
-    /// A JSON array a line, with the cells of the JSON protocol.
+    /// One JSON array per line, with values encoded as in JSON results.
     Ndjson,
 }
 
 impl StreamFormat {
+    /// Returns the format's media type.
     #[must_use]
     pub const fn content_type(self) -> &'static str {
         match self {
@@ -31,14 +32,15 @@ impl StreamFormat {
     }
 }
 
-/// The bytes of a streamed answer. Ends after an error, and without one only when the answer is whole. Dropping it
-/// cancels the statement.
+/// The bytes of a streamed result, from [`Client::query_stream`](crate::Client::query_stream).
+///
+/// An error is the last item. A stream that ends without an error is complete. Dropping it cancels the statement.
 pub struct QueryStream {
     chunks: BoxStream<'static, Result<Bytes, Error>>,
 }
 
 impl QueryStream {
-    /// `silence_max` is how long the next bytes may take.
+    /// Wraps a response. `idle_timeout` is the maximum wait for each chunk.
     pub(crate) fn new(address: String, response: Response, silence_max: Duration) -> Self {
         let chunks = stream::unfold(Some(response), move |response| {
             let address = address.clone();

@@ -1,23 +1,24 @@
-//! Addresses as people write them.
+//! Parses and normalizes server URLs.
 
 use kalam_link_core::http::websocket_url;
 use reqwest::Url;
 
 use crate::error::{AddressProblem, Error};
 
-/// Where the socket is, below the address of the server.
+/// The path of the WebSocket, relative to the server's base URL.
 const SOCKET_PATH: &str = "/v1/ws";
 
-/// One server.
+/// The HTTP and WebSocket URLs of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
-    /// Of the HTTP API, without a slash at its end.
+    /// The base URL of the HTTP API, without a trailing slash.
     pub http: String,
     pub socket: String,
 }
 
 impl Address {
-    /// Reads `http`, `https`, `ws` and `wss` addresses, with or without the path of the socket; `host:port` is `http`.
+    /// Parses an `http`, `https`, `ws` or `wss` URL, with or without the WebSocket path. A bare `host:port` means
+    /// `http`.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let fail = |problem| Error::Address {
             address: text.to_owned(),
@@ -35,7 +36,7 @@ impl Address {
         let url = Url::parse(&format!("{scheme}://{rest}"))
             .map_err(|_| fail(AddressProblem::Malformed))?;
         if !url.username().is_empty() || url.password().is_some() {
-            // Not repeated: it may be a password.
+            // Report only the host, because the URL may contain a password.
             return Err(Error::Address {
                 address: url.host_str().unwrap_or_default().to_owned(),
                 problem: AddressProblem::Credentials,

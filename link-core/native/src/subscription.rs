@@ -1,4 +1,4 @@
-//! A live query as a stream of events, and the mailbox between it and the driver.
+//! The [`Subscription`] stream, and the mailbox through which the driver sends it events.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -14,12 +14,15 @@ use crate::client::Shared;
 use crate::driver::Signal;
 use crate::error::Error;
 
-/// A stream of what happens to a live query: acknowledgement, batches of rows, then changes.
+/// The events of a live query: an acknowledgement, the initial snapshot in batches, and then each change.
 ///
-/// [`LiveRows`](crate::LiveRows) makes rows of it. A reader that is too slow for the changes is caught up: after
-/// [`Acknowledged`](SubscriptionEvent::Acknowledged) with [`Load::Resumed`](crate::Load::Resumed) each row that changed
-/// meanwhile comes once, in its latest state. The last item is an error, unless the stream is dropped, which
-/// unsubscribes.
+/// To maintain the current rows, pass every event to a [`LiveRows`](crate::LiveRows), or use
+/// [`Client::live`](crate::Client::live) instead.
+///
+/// A reader that falls behind is not disconnected. It receives [`Acknowledged`](SubscriptionEvent::Acknowledged) with
+/// [`Load::Resumed`](crate::Load::Resumed), followed by the latest state of each row that changed in the meantime.
+///
+/// The stream ends only with an error. Dropping it unsubscribes.
 #[derive(Debug)]
 #[must_use = "a subscription ends when it is dropped"]
 pub struct Subscription {
@@ -37,7 +40,7 @@ impl Subscription {
         }
     }
 
-    /// Unsubscribes, as dropping does.
+    /// Unsubscribes. This is the same as dropping the stream.
     pub fn close(self) {}
 }
 
@@ -62,12 +65,12 @@ impl Drop for Subscription {
     }
 }
 
-/// Events that wait to be read. The driver keeps it small by holding back its source.
+/// The queue of a subscription's unread events. The driver bounds it with backpressure.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox(Mutex<Contents>);
 
-/// The driver's side, which ends the mailbox when it is dropped: whatever becomes of the driver, the reader does not
-/// wait for ever.
+/// The driver's handle to a mailbox. Dropping it fails the stream, so the reader never waits forever for a driver that
+/// has exited.
 #[derive(Debug)]
 pub(crate) struct MailboxWriter(pub Arc<Mailbox>);
 
@@ -85,38 +88,40 @@ impl Drop for MailboxWriter {
     }
 }
 
+/// The state of a mailbox.
 #[derive(Debug, Default)]
 struct Contents {
     events: VecDeque<SubscriptionEvent>,
-    /// Rows in `events`.
+    /// The number of rows in `events`.
     rows: usize,
-    /// The driver waits until no more rows than this are left.
+    /// The low-water mark in rows at which the driver wants to be signalled.
     awaited: Option<usize>,
     reader: Option<Waker>,
     end: End,
 }
 
+/// The termination state of the stream.
 #[derive(Debug, Default)]
 enum End {
     #[default]
     None,
-    /// To be told after the events.
+    /// An error to report after the queued events.
     Failed(Error),
     Told,
-    /// Nobody reads any more.
+    /// The reader was dropped.
     Abandoned,
 }
 
-/// Whether the driver waits for this.
+/// Whether a read has brought the mailbox down to the driver's low-water mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Level {
     Any,
-    /// The mailbox has become as empty as the driver wanted.
+    /// The mark was reached, so the driver must be signalled.
     Low,
 }
 
 impl Mailbox {
-    /// Adds an event and says how many rows wait.
+    /// Queues an event and returns the number of unread rows.
     pub fn push(&self, event: SubscriptionEvent) -> usize {
         let mut contents = self.lock();
         contents.rows += rows_of(&event);
@@ -126,7 +131,7 @@ impl Mailbox {
         rows
     }
 
-    /// Asks for a signal when no more than `rows` are left. False: there are not more.
+    /// Requests a signal when at most `rows` rows are left. Returns false if that is already the case.
     pub fn await_level(&self, rows: usize) -> bool {
         let mut contents = self.lock();
         let above = contents.rows > rows;
@@ -134,7 +139,7 @@ impl Mailbox {
         above
     }
 
-    /// What waits is read first. Only the first end counts.
+    /// Ends the stream with `error` after the queued events. Later calls are ignored.
     pub fn end(&self, error: Error) {
         let mut contents = self.lock();
         if let End::None = contents.end {
@@ -181,12 +186,12 @@ impl Mailbox {
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
-        // What is done under the lock does not fail half way.
+        // No operation under the lock can fail halfway, so a poisoned state is still consistent.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Wakes the reader, without the lock.
+/// Releases the lock and then wakes the reader.
 fn wake(mut contents: MutexGuard<'_, Contents>) {
     let reader = contents.reader.take();
     drop(contents);
@@ -195,7 +200,7 @@ fn wake(mut contents: MutexGuard<'_, Contents>) {
     }
 }
 
-/// Events without rows count as one.
+/// Returns an event's size in rows. An event without rows counts as one.
 fn rows_of(event: &SubscriptionEvent) -> usize {
     match event {
         SubscriptionEvent::Batch { rows, .. } => rows.len().max(1),

@@ -1,4 +1,4 @@
-//! One TLS configuration for HTTP and sockets.
+//! The default TLS configuration, which HTTP and the WebSocket share.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use rustls_platform_verifier::BuilderVerifierExt as _;
 
 use crate::error::Error;
 
-/// Which certificates are trusted.
+/// The root certificates to trust.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// Those that the operating system trusts.
+    /// The operating system's certificates.
     System,
-    /// None: no server is encrypted, and reading the system's takes its time.
+    /// No certificates. This avoids the cost of loading the system's when no server uses TLS.
     Nobody,
 }
 

@@ -82,7 +82,7 @@ fn values_out_of_range_are_refused() {
                 scale: 2,
             },
         ),
-        // JSON numbers of which floating point has lost digits.
+        // These JSON numbers lose digits when they are parsed as floats.
         (
             "12345678901234567.89",
             DataType::Decimal {

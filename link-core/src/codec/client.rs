@@ -1,4 +1,4 @@
-//! Writes what a client sends.
+//! Encodes client messages.
 
 use super::{Frame, msgpack};
 use crate::BytesEncoding;
@@ -8,7 +8,7 @@ use crate::message::{
     SubscribeOptions, SubscriptionRequest,
 };
 
-/// A client's message in the negotiated form.
+/// Encodes a client message in the negotiated serialization.
 #[must_use]
 pub fn encode_client(message: &ClientMessage<Params>, serialization: Serialization) -> Frame {
     match serialization {
@@ -17,7 +17,7 @@ pub fn encode_client(message: &ClientMessage<Params>, serialization: Serializati
     }
 }
 
-/// A client's message as JSON.
+/// Encodes a client message as JSON.
 #[must_use]
 pub fn text_of(message: &ClientMessage<Params>) -> String {
     let mut object = Object::new();
@@ -50,7 +50,7 @@ pub fn text_of(message: &ClientMessage<Params>) -> String {
     object.end()
 }
 
-/// An `authenticate` message that also says how the client wants BYTES values.
+/// Encodes an `authenticate` message that also requests an encoding for BYTES values.
 pub(crate) fn authenticate_text(authenticate: &Authenticate, bytes: BytesEncoding) -> String {
     let mut object = Object::new();
     object.text("type", "authenticate");

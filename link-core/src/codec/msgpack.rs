@@ -1,4 +1,5 @@
-//! MessagePack, where it is built in. Browsers do without: they read JSON faster than anything written for them.
+//! MessagePack support, and a stub for builds without the `msgpack` feature. Browsers use the stub, because their
+//! native JSON parser is faster than a MessagePack decoder.
 
 #[cfg(feature = "msgpack")]
 pub use built_in::*;
@@ -15,7 +16,7 @@ mod built_in {
 
     pub type Error = rmp_serde::decode::Error;
 
-    /// Well-formed, but not what was expected.
+    /// Returns whether the input was well-formed but had the wrong structure.
     pub fn is_data(error: &Error) -> bool {
         matches!(error, rmp_serde::decode::Error::Syntax(_))
     }
@@ -31,13 +32,13 @@ mod built_in {
         encode(message)
     }
 
-    /// The same value as JSON.
+    /// Converts MessagePack to the equivalent JSON.
     pub fn to_json(bytes: &[u8]) -> Result<String, Error> {
         let value: serde_json::Value = rmp_serde::from_slice(bytes)?;
         Ok(value.to_string())
     }
 
-    /// The first thing that is wrong need not be the worst: what is no MessagePack at all is reported as that.
+    /// Decodes MessagePack. Malformed input takes precedence over a schema error that occurs earlier in it.
     pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
         rmp_serde::from_slice(bytes).map_err(|error| {
             let malformed = rmp_serde::from_slice::<IgnoredAny>(bytes).err();
@@ -54,7 +55,7 @@ mod left_out {
     use crate::codec::{CodecError, Frame, text_of};
     use crate::message::{ClientMessage, Params};
 
-    /// Never made.
+    /// An error that is never constructed.
     #[derive(Debug, thiserror::Error)]
     pub enum Error {}
 
@@ -62,12 +63,12 @@ mod left_out {
         match *error {}
     }
 
-    /// Text, which every server reads.
+    /// Falls back to JSON, which every server accepts.
     pub fn encode(message: &impl Serialize) -> Frame {
         Frame::json(message)
     }
 
-    /// Text, which every server reads.
+    /// Falls back to JSON, which every server accepts.
     pub fn encode_client(message: &ClientMessage<Params>) -> Frame {
         Frame::Text(text_of(message))
     }
@@ -76,7 +77,7 @@ mod left_out {
         Err(CodecError::UnsupportedData)
     }
 
-    /// Nothing, which is no message.
+    /// Returns an empty string, which fails to decode as a message.
     pub fn to_json(_: &[u8]) -> Result<String, Error> {
         Ok(String::new())
     }

@@ -1,5 +1,6 @@
-//! Messages with rows, written straight from values. A change is written once for all its receivers: only the
-//! subscription's id, which comes first, differs between them.
+//! Encodes the server's row messages directly from values.
+//!
+//! A change is encoded once for all of its subscribers. Their messages differ only in the subscription id at the start.
 
 use serde::Serialize;
 
@@ -8,10 +9,10 @@ use crate::ids::{SeqId, SubscriptionId};
 use crate::message::{BatchControl, ChangeReason, ChangeType, Serialization};
 use crate::value::Value;
 
-/// Name of the cell that every row has.
+/// The name of the sequence number column, which every row has.
 const SEQ: &str = "_seq";
 
-/// A value in its wire form, for any serializer.
+/// A `Serialize` adapter that writes a value in its wire format.
 pub struct Cell<'a>(pub &'a Value);
 
 impl Serialize for Cell<'_> {
@@ -54,23 +55,23 @@ impl Serialize for FloatCell {
     }
 }
 
-/// Writes rows of one set of columns as objects.
+/// An encoder that writes rows with a fixed set of columns as objects.
 #[derive(Clone, Debug)]
 pub struct RowEncoder {
     names: Vec<Box<str>>,
-    /// `"name":` of each column.
+    /// The pre-encoded `"name":` prefix of each column.
     json_keys: Vec<Box<[u8]>>,
 }
 
 impl RowEncoder {
-    /// `names` without `_seq`, which every row gets at its end.
+    /// Creates an encoder for the columns `names`. They must not include `_seq`, which is appended to every row.
     pub fn new<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
         let names: Vec<Box<str>> = names.into_iter().map(Box::from).collect();
         let json_keys = names.iter().map(|name| json_key(name)).collect();
         Self { names, json_keys }
     }
 
-    /// Appends one row. `cells` has a value for each name.
+    /// Appends one row. `cells` must have one value per column.
     pub fn append<'v>(
         &self,
         serialization: Serialization,
@@ -110,7 +111,8 @@ fn json_key(name: &str) -> Box<[u8]> {
     key.into_boxed_slice()
 }
 
-/// An `initial_data_batch`. `rows` are `count` rows by [`RowEncoder::append`], in JSON with a comma between them.
+/// Encodes an `initial_data_batch` message. `rows` holds `count` rows from [`RowEncoder::append`], separated by commas
+/// in JSON.
 #[must_use]
 pub fn batch_frame(
     serialization: Serialization,
@@ -119,7 +121,7 @@ pub fn batch_frame(
     count: usize,
     control: &BatchControl,
 ) -> Vec<u8> {
-    // Room for what stands around the rows.
+    // Reserve space for the rest of the message.
     let mut out = Vec::with_capacity(rows.len() + subscription.as_str().len() + 192);
     match serialization {
         Serialization::Json => {
@@ -147,7 +149,7 @@ pub fn batch_frame(
     out
 }
 
-/// What a change says. `new` and `old` are rows by [`RowEncoder::append`].
+/// The contents of a change. `new` and `old` are rows encoded by [`RowEncoder::append`].
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeParts<'a> {
     pub change_type: ChangeType,
@@ -158,15 +160,15 @@ pub struct ChangeParts<'a> {
     pub reason: Option<ChangeReason>,
 }
 
-/// A `change` in one form, without the subscription that it goes to.
+/// A `change` message that is encoded in one serialization, except for its subscription id.
 #[derive(Clone, Debug)]
 pub struct ChangeBody {
     serialization: Serialization,
-    /// Fields that every client gets, then those of [`Feature::Seq`](crate::message::Feature::Seq).
+    /// The fields for all clients, followed by those for [`Feature::Seq`](crate::message::Feature::Seq).
     fields: Box<[u8]>,
-    /// Where the latter begin.
+    /// The offset at which the second group of fields starts.
     base_bytes: usize,
-    /// How many fields there are of each kind.
+    /// The number of fields in each group.
     base_fields: usize,
     seq_fields: usize,
 }
@@ -204,19 +206,21 @@ impl ChangeBody {
         }
     }
 
-    /// Memory that the body occupies beyond itself.
+    /// Returns the size of the body's heap allocation.
     #[must_use]
     pub fn heap_bytes(&self) -> usize {
         self.fields.len()
     }
 
-    /// The message for one subscription; `with_seq` for clients that named [`Feature::Seq`](crate::message::Feature::Seq).
+    /// Builds the message for one subscription. Set `with_seq` if the client negotiated
+    /// [`Feature::Seq`](crate::message::Feature::Seq).
     #[must_use]
     pub fn frame(&self, subscription: &SubscriptionId, with_seq: bool) -> Vec<u8> {
         self.frame_in_commit(subscription, with_seq, false)
     }
 
-    /// The same; `more` tells a client that named [`Feature::Commits`](crate::message::Feature::Commits) that the commit goes on.
+    /// Like [`frame`](Self::frame). `more` tells a client that negotiated
+    /// [`Feature::Commits`](crate::message::Feature::Commits) that the commit has further changes.
     #[must_use]
     pub fn frame_in_commit(
         &self,
@@ -254,7 +258,7 @@ impl ChangeBody {
     }
 }
 
-/// Fields of an object, one after another.
+/// A writer for consecutive fields of an object.
 struct Fields {
     serialization: Serialization,
     out: Vec<u8>,
@@ -282,7 +286,7 @@ impl Fields {
         }
     }
 
-    /// An array with one row.
+    /// Writes a field whose value is an array of one row.
     fn row(&mut self, name: &str, row: &[u8]) {
         self.name(name);
         match self.serialization {
@@ -312,12 +316,12 @@ fn append_number(number: u64, out: &mut Vec<u8>) {
     write!(out, "{number}").expect("writing to memory cannot fail");
 }
 
-/// MessagePack's header of a map: fixmap, map 16 or map 32.
+/// Appends a MessagePack map header: fixmap, map 16 or map 32.
 fn append_map_header(length: usize, out: &mut Vec<u8>) {
     append_header(length, [0x80, 0xde, 0xdf], out);
 }
 
-/// MessagePack's header of an array: fixarray, array 16 or array 32.
+/// Appends a MessagePack array header: fixarray, array 16 or array 32.
 fn append_array_header(length: usize, out: &mut Vec<u8>) {
     append_header(length, [0x90, 0xdc, 0xdd], out);
 }

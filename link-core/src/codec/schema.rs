@@ -1,9 +1,9 @@
-//! Writes columns as they stand in messages.
+//! Encodes column descriptions as JSON.
 
 use crate::json::Object;
 use crate::value::{DataType, Field, FieldFlag};
 
-/// Appends an array of columns.
+/// Appends `schema` as a JSON array.
 pub fn append_schema(schema: &[Field], out: &mut String) {
     out.push('[');
     for (position, field) in schema.iter().enumerate() {

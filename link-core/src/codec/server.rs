@@ -1,5 +1,4 @@
-//! Reads what a server sent, field by field: what this version does not know is passed over, and rows stay the text that
-//! they are.
+//! Decodes server messages field by field. Unknown fields are skipped, and rows are kept as unparsed JSON text.
 
 use std::borrow::Cow;
 
@@ -14,33 +13,34 @@ use crate::message::{
 };
 use crate::value::{DataType, Field, FieldFlag};
 
-/// Why a frame is no message of a server.
+/// The error for a frame that is not a valid server message.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    #[error("not a message of the protocol: {0}")]
+    #[error("invalid protocol message: {0}")]
     Unreadable(#[from] JsonError),
-    #[error("not a MessagePack message of the protocol: {0}")]
+    #[error("invalid MessagePack protocol message: {0}")]
     Msgpack(#[from] msgpack::Error),
-    /// What was inflated, or came in a binary frame, is no text.
+    /// A binary or decompressed frame that should contain JSON is not UTF-8.
     #[error("not UTF-8")]
     NotText,
-    /// Of a newer server: it can be missed. Any other error means that something was.
-    #[error("`{0}` is not a message that this version knows")]
+    /// A message type from a newer server, which is safe to ignore. Any other error means that a message was lost.
+    #[error("unknown message type `{0}`")]
     UnknownKind(String),
 }
 
-/// Reads what a server sent. Inflate it first if [`is_gzip`](super::is_gzip); `binary` JSON is what was inflated.
+/// Decodes a server message. Decompress the frame first if it matches [`is_gzip`](super::is_gzip). With JSON, a binary
+/// frame is treated as decompressed text.
 ///
 /// # Errors
 ///
-/// If it is not a message that this version knows.
+/// Fails if the frame is not a message that this version knows.
 pub fn decode_server(
     frame: &Frame,
     serialization: Serialization,
 ) -> Result<ServerMessage, DecodeError> {
     let text = match (frame, serialization) {
         (Frame::Text(text), _) => Cow::Borrowed(text.as_str()),
-        // A text message that was compressed comes in a binary frame.
+        // A compressed text message arrives in a binary frame.
         (Frame::Binary(bytes), Serialization::Json) => {
             Cow::Borrowed(str::from_utf8(bytes).map_err(|_| DecodeError::NotText)?)
         }
@@ -49,7 +49,7 @@ pub fn decode_server(
     read(&text)
 }
 
-/// All fields that messages have. Those of one kind never clash with those of another.
+/// The union of the fields of all message types. Fields with the same name have the same type.
 #[derive(Default)]
 struct Fields<'a> {
     kind: Option<Cow<'a, str>>,
@@ -257,14 +257,14 @@ fn protocol(reader: &mut Reader<'_>) -> Result<Protocol, JsonError> {
                 protocol.serialization = match &*value.text()? {
                     "json" => Serialization::Json,
                     "msgpack" => Serialization::Msgpack,
-                    _ => return Err(missing("a serialization that was asked for")),
+                    _ => return Err(missing("a known serialization")),
                 }
             }
             "compression" => {
                 protocol.compression = match &*value.text()? {
                     "none" => Compression::None,
                     "gzip" => Compression::Gzip,
-                    _ => return Err(missing("a compression that was asked for")),
+                    _ => return Err(missing("a known compression")),
                 }
             }
             "features" => protocol.features = list(value, feature)?,
@@ -304,7 +304,7 @@ fn batch_control(reader: &mut Reader<'_>) -> Result<BatchControl, JsonError> {
                     "loading" => BatchStatus::Loading,
                     "loading_batch" => BatchStatus::LoadingBatch,
                     "ready" => BatchStatus::Ready,
-                    _ => return Err(missing("a status of a batch")),
+                    _ => return Err(missing("a batch status")),
                 }
             }
             "last_seq_id" if !value.null() => control.last_seq_id = Some(SeqId(value.unsigned()?)),
@@ -342,7 +342,7 @@ fn field(reader: &mut Reader<'_>) -> Result<Field, JsonError> {
     })
 }
 
-/// None for one that a newer server knows.
+/// Reads a column flag. Returns `None` for an unknown flag from a newer server.
 fn flag(reader: &mut Reader<'_>) -> Result<Option<FieldFlag>, JsonError> {
     Ok(match &*reader.text()? {
         "pk" => Some(FieldFlag::PrimaryKey),
@@ -360,7 +360,7 @@ fn key_field(reader: &mut Reader<'_>) -> Result<KeyField, JsonError> {
     })
 }
 
-/// A term of ORDER BY, whose column is called `column`, or a column of the key, where it is called `name`.
+/// Reads an ORDER BY term or a key column. They store the column name in `column` and `name` respectively.
 fn order_by(reader: &mut Reader<'_>) -> Result<OrderBy, JsonError> {
     let (mut column, mut found_type) = (None, None);
     let (mut descending, mut nulls_first) = (false, false);
@@ -382,7 +382,7 @@ fn order_by(reader: &mut Reader<'_>) -> Result<OrderBy, JsonError> {
     })
 }
 
-/// `"BigInt"`, `{"Decimal":{"precision":10,"scale":2}}`, `{"Embedding":3}`.
+/// Reads a type such as `"BigInt"`, `{"Decimal":{"precision":10,"scale":2}}` or `{"Embedding":3}`.
 fn data_type(reader: &mut Reader<'_>) -> Result<DataType, JsonError> {
     let mut found = None;
     if reader.is_text() {

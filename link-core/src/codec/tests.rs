@@ -147,7 +147,7 @@ fn expected_row(serialization: Serialization) -> Row {
     .unwrap();
     match serialization {
         Serialization::Json => row,
-        // Written anew, in the order of the names.
+        // MessagePack rows are re-encoded as JSON with sorted keys.
         Serialization::Msgpack => Row::from(&row.cells()),
     }
 }

@@ -1,4 +1,4 @@
-//! Requests to `/v1/api/*` as a client makes them, and their answers as it reads them. Sending is the driver's.
+//! Builds requests to `/v1/api/*` and parses their responses. The driver sends them.
 
 use base64::Engine as _;
 use serde::Serialize;
@@ -11,20 +11,21 @@ use super::{
 use crate::error::ServerError;
 use crate::message::Credentials;
 
-// Enough of an answer that is not ours, a proxy's page for example, to recognise it.
+// Enough of an unexpected response, such as a proxy's error page, to recognize it.
 const SHOWN_CHARS_MAX: usize = 200;
 
-/// A request to send.
+/// An HTTP request for the driver to send.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HttpRequest {
     pub method: Method,
     pub url: String,
-    /// Value of the header `Authorization`.
+    /// The value of the `Authorization` header.
     pub authorization: Option<String>,
-    /// JSON.
+    /// The JSON body.
     pub body: Option<String>,
 }
 
+/// An HTTP method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     Get,
@@ -42,7 +43,7 @@ impl Method {
 }
 
 impl std::fmt::Debug for HttpRequest {
-    /// Without secrets.
+    /// Omits the secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("HttpRequest")
             .field("method", &self.method)
@@ -51,25 +52,25 @@ impl std::fmt::Debug for HttpRequest {
     }
 }
 
-/// Why there is no result.
+/// The error in an HTTP response.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ReplyError {
-    /// Of `/v1/api/sql`. Statements before the failed one have their results.
+    /// A statement failed. `response` has the results of the preceding statements.
     #[error("{error}")]
     Sql {
         error: ServerError,
         response: Box<SqlResponse>,
     },
-    /// Of any request that was not let in, and of `/v1/api/auth/*`.
+    /// Authentication failed, or a request to `/v1/api/auth/*` did.
     #[error("{}", error.message)]
     Auth { status: u16, error: AuthError },
-    /// Not an answer of KalamDB.
-    #[error("unexpected answer with status {status}: {shown}")]
+    /// The response does not have KalamDB's format.
+    #[error("unexpected response with status {status}: {shown}")]
     Unexpected { status: u16, shown: String },
 }
 
 impl HttpRequest {
-    /// `base` is the address of the server: `http://host:8080`.
+    /// Builds a SQL request. `base` is the server's URL, such as `http://host:8080`.
     #[must_use]
     pub fn sql(base: &str, request: &SqlRequest, credentials: Option<&Credentials>) -> Self {
         Self {
@@ -78,6 +79,7 @@ impl HttpRequest {
         }
     }
 
+    /// Builds a request that signs in with a user name and password.
     #[must_use]
     pub fn login(base: &str, user: &str, password: &str) -> Self {
         let body = LoginRequest {
@@ -87,7 +89,7 @@ impl HttpRequest {
         Self::post(base, "/v1/api/auth/login", Some(&body))
     }
 
-    /// Exchanges the token of an OIDC provider for a session. The response is that of a login.
+    /// Builds a request that exchanges an OIDC provider's token for a session. Parse the response with [`login_reply`].
     #[must_use]
     pub fn exchange(base: &str, provider_token: &str) -> Self {
         Self {
@@ -96,7 +98,7 @@ impl HttpRequest {
         }
     }
 
-    /// New tokens for a refresh token, which cannot be used again after that.
+    /// Builds a request that exchanges a single-use refresh token for new tokens.
     #[must_use]
     pub fn refresh(base: &str, refresh_token: &str) -> Self {
         Self {
@@ -105,6 +107,7 @@ impl HttpRequest {
         }
     }
 
+    /// Builds a request that signs out.
     #[must_use]
     pub fn logout(base: &str, token: &str) -> Self {
         Self {
@@ -113,6 +116,7 @@ impl HttpRequest {
         }
     }
 
+    /// Builds a request for the signed-in user's account.
     #[must_use]
     pub fn me(base: &str, token: &str) -> Self {
         Self {
@@ -122,6 +126,7 @@ impl HttpRequest {
         }
     }
 
+    /// Builds a health check request.
     #[must_use]
     pub fn health(base: &str) -> Self {
         Self {
@@ -152,7 +157,7 @@ fn authorization(credentials: &Credentials) -> String {
     }
 }
 
-/// Reads the answer to [`HttpRequest::sql`].
+/// Parses the response to [`HttpRequest::sql`].
 pub fn sql_reply(status: u16, body: &[u8]) -> Result<SqlResponse, ReplyError> {
     let Ok(response) = serde_json::from_slice::<SqlResponse>(body) else {
         return Err(refusal(status, body));
@@ -167,22 +172,22 @@ pub fn sql_reply(status: u16, body: &[u8]) -> Result<SqlResponse, ReplyError> {
     }
 }
 
-/// Reads the answer to [`HttpRequest::login`] and [`HttpRequest::refresh`].
+/// Parses the response to [`HttpRequest::login`], [`HttpRequest::exchange`] or [`HttpRequest::refresh`].
 pub fn login_reply(status: u16, body: &[u8]) -> Result<LoginResponse, ReplyError> {
     auth_reply(status, body)
 }
 
-/// Reads the answer to [`HttpRequest::me`].
+/// Parses the response to [`HttpRequest::me`].
 pub fn me_reply(status: u16, body: &[u8]) -> Result<MeResponse, ReplyError> {
     auth_reply(status, body)
 }
 
-/// Reads the answer to [`HttpRequest::health`].
+/// Parses the response to [`HttpRequest::health`].
 pub fn health_reply(status: u16, body: &[u8]) -> Result<HealthResponse, ReplyError> {
     auth_reply(status, body)
 }
 
-/// Reads the answer to [`HttpRequest::logout`].
+/// Parses the response to [`HttpRequest::logout`].
 pub fn logout_reply(status: u16, body: &[u8]) -> Result<(), ReplyError> {
     auth_reply(status, body).map(|_: serde::de::IgnoredAny| ())
 }

@@ -1,39 +1,40 @@
-//! Writes objects.
+//! Writes JSON objects.
 
 use super::append_string;
 
-/// An object that is being written.
+/// A builder for the text of a JSON object.
 pub struct Object(String);
 
 impl Object {
     #[must_use]
     #[expect(
         clippy::new_without_default,
-        reason = "an object without an end is no value"
+        reason = "an unfinished object is not a useful default"
     )]
     pub fn new() -> Self {
         Self(String::from("{"))
     }
 
-    /// Adds a string.
+    /// Adds a string field.
     pub fn text(&mut self, name: &str, value: &str) {
         self.name(name);
         append_string(value, &mut self.0);
     }
 
-    /// Adds a value that is JSON.
+    /// Adds a field whose value is already encoded as JSON.
     pub fn raw(&mut self, name: &str, json: &str) {
         self.name(name);
         self.0.push_str(json);
     }
 
-    /// Adds a number, if there is one.
+    /// Adds a numeric field, unless `value` is `None`.
     pub fn number(&mut self, name: &str, value: Option<u64>) {
         if let Some(value) = value {
             self.raw(name, &value.to_string());
         }
     }
 
+    /// Closes the object and returns its text.
     #[must_use]
     pub fn end(mut self) -> String {
         self.0.push('}');

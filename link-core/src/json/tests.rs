@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 use super::*;
 
 fn is_json(text: &str) -> bool {
-    // Objects are read in full, since skipping checks less of a string than reading it does.
+    // Parse into a value, because serde_json validates strings less strictly when it skips them.
     serde_json::from_str::<Json>(text).is_ok()
 }
 
@@ -60,7 +60,7 @@ fn what_is_json_is_what_others_say() {
         "\"\u{7f}\"",
         "1e400",
     ] {
-        // An infinite number is out of reach for a double, and still a number.
+        // A number that overflows a double is still valid JSON.
         let expected = is_json(text) || text == "1e400";
         assert_eq!(one_value(text).is_ok(), expected, "{text}");
     }
@@ -164,7 +164,7 @@ proptest! {
         let changed: String = characters[..at].iter().copied().chain(with.chars()).chain(characters[at + 1..].iter().copied()).collect();
         let judged = one_value(&changed).is_ok();
         let expected = is_json(&changed);
-        // Lone surrogates and numbers beyond a double are found when they are read.
+        // Unpaired surrogates and overflowing numbers are detected only when they are decoded.
         let is_unread = changed.contains("\\u") || changed.contains('e');
         prop_assert!(judged == expected || (judged && is_unread), "{}", changed);
     }

@@ -1,17 +1,17 @@
-//! The last changes of the rows, for readers that keep a copy.
+//! A bounded log of recent row edits, for readers that maintain their own copy of the rows.
 
 use std::collections::VecDeque;
 
 use super::RowChange;
 
-// A reader that is further behind reads all rows, which is then not much more work.
+// A reader that is further behind reads all rows instead, which by then costs little more.
 const CHANGES_KEPT_MAX: usize = 4_096;
 
-/// Changes by version: the last one made the rows what they are at `version`.
+/// The most recent edits. The last one produced `version`.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     version: u64,
-    /// At most `kept_max`; the first led from `version - changes.len()` to the version after it.
+    /// At most `kept_max` edits. The first applies to version `version - changes.len()`.
     changes: VecDeque<RowChange>,
     kept_max: usize,
 }
@@ -27,7 +27,7 @@ impl Default for Log {
 }
 
 impl Log {
-    /// Of rows that nobody sees yet.
+    /// Returns a log that retains nothing, for rows that are not visible yet.
     pub(super) fn unread() -> Self {
         Self {
             kept_max: 0,
@@ -49,7 +49,7 @@ impl Log {
         }
     }
 
-    /// Everything is different: readers must begin anew.
+    /// Invalidates all earlier versions, which forces readers to read all rows again.
     pub(super) fn reset(&mut self) {
         self.version += 1;
         self.changes.clear();

@@ -1,4 +1,4 @@
-//! Rows by identity and in order, with the older versions that a STREAM table keeps.
+//! Stores rows by identity and in sort order, including the older versions of a STREAM table's rows.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::message::{Change, ChangeType, KeyField, Row, SubscriptionAck};
 use crate::sorted_map::SortedMap;
 use crate::value::{Field, FieldFlag};
 
-/// How the rows of a load are told apart, ordered and ended.
+/// The rules by which a subscription's rows are identified, sorted and expired.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) schema: Vec<Field>,
     order: Vec<Term>,
-    /// Empty: rows are told apart by `_seq`.
+    /// The primary key. If it is empty, rows are identified by `_seq`.
     key: Vec<Term>,
     pub(super) ttl_ms: Option<u64>,
 }
@@ -24,7 +24,7 @@ impl Plan {
     pub(super) fn new(ack: &SubscriptionAck) -> Self {
         let mut key: Vec<Term> = ack.key.iter().map(Term::from).collect();
         if key.is_empty() {
-            // First-generation servers name the key by flags only.
+            // First-generation servers report the key only through column flags.
             key = ack
                 .schema
                 .iter()
@@ -45,12 +45,12 @@ impl Plan {
         }
     }
 
-    /// Whether rows have the same positions under both.
+    /// Returns whether both layouts give rows the same positions.
     pub(super) fn places_like(&self, other: &Self) -> bool {
         self.order == other.order && self.key == other.key
     }
 
-    /// What tells a row from the others; `seq` is the `_seq` of the row itself.
+    /// Returns the bytes that identify `row`, whose own `_seq` is `seq`.
     fn identity(&self, row: &Row, seq: SeqId) -> Arc<[u8]> {
         if self.key.is_empty() {
             return seq_identity(seq);
@@ -75,32 +75,32 @@ impl Plan {
     }
 }
 
-/// Of a row without a key.
+/// Returns the identity of a row in a table without a primary key.
 fn seq_identity(seq: SeqId) -> Arc<[u8]> {
     Arc::from(seq.0.to_be_bytes())
 }
 
-/// The rows of one load and of the changes after it.
+/// The rows of one snapshot, with the later changes applied.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RowSet {
     plan: Plan,
     shown: SortedMap<Position, Arc<Row>>,
-    /// Where each identity is shown; empty without an order of its own, since the position is the identity then.
+    /// The position of each identity. It is empty without ORDER BY, because the identity is then the position.
     places: SortedMap<Arc<[u8]>, Position>,
-    /// Every row of a STREAM table; empty for other tables.
+    /// All versions of a STREAM table's rows. It is empty for other tables.
     versions: Versions,
 }
 
-/// Rows of a STREAM table, of which the newest of each identity is shown.
+/// The row versions of a STREAM table. Only the newest version of each identity is visible.
 #[derive(Clone, Debug, Default)]
 struct Versions {
     by_seq: SortedMap<SeqId, (Arc<[u8]>, Arc<Row>)>,
-    /// In order.
+    /// The sequence numbers of each identity, in ascending order.
     by_identity: SortedMap<Arc<[u8]>, Vec<SeqId>>,
 }
 
 impl Versions {
-    /// Whether the row is the newest of its identity.
+    /// Records a version and returns whether it is the newest of its identity.
     fn add(&mut self, identity: &Arc<[u8]>, seq: SeqId) -> bool {
         let Some(seqs) = self.by_identity.get_mut(identity) else {
             self.by_identity.insert(Arc::clone(identity), vec![seq]);
@@ -132,7 +132,7 @@ impl RowSet {
         &self.shown
     }
 
-    /// Goes on under another plan with the rows that are here.
+    /// Switches to another layout, keeping the current rows.
     pub(super) fn replan(&mut self, plan: Plan) {
         if self.plan.places_like(&plan) && self.plan.ttl_ms.is_some() == plan.ttl_ms.is_some() {
             self.plan = plan;
@@ -151,7 +151,7 @@ impl RowSet {
         }
     }
 
-    /// Takes a change. What it names and is not here needs nothing.
+    /// Applies a change. Deleting a row that is not present does nothing.
     pub(super) fn apply(&mut self, change: Change, log: &mut Log) {
         let old = change.old_values.unwrap_or_default().into_iter().next();
         if change.change_type == ChangeType::Delete {
@@ -160,7 +160,7 @@ impl RowSet {
             }
             return;
         }
-        // Only where rows are told apart by `_seq` does an update leave another identity behind.
+        // An update changes a row's identity only if rows are identified by `_seq`.
         let replaced = match change.change_type {
             ChangeType::Update => change.old_seq.or_else(|| old.as_ref().and_then(row_seq)),
             ChangeType::Insert | ChangeType::Delete => None,
@@ -170,7 +170,7 @@ impl RowSet {
         }
     }
 
-    /// Puts a row in the place of one with the same identity.
+    /// Inserts a row, replacing any row with the same identity.
     pub(super) fn put(&mut self, row: Arc<Row>, replaced: Option<SeqId>, log: &mut Log) {
         let seq = row_seq(&row).unwrap_or_default();
         let identity = self.plan.identity(&row, seq);
@@ -190,7 +190,7 @@ impl RowSet {
     }
 
     fn delete(&mut self, old: &Row, old_seq: Option<SeqId>, log: &mut Log) {
-        // `_seq` among the old values is that of the delete, which no row has.
+        // The `_seq` in the old values belongs to the delete, not to the row, so prefer `old_seq`.
         let seq = old_seq.or_else(|| row_seq(old)).unwrap_or_default();
         if self.plan.key.is_empty() || (self.plan.ttl_ms.is_some() && old_seq.is_some()) {
             self.delete_by_seq(seq, log);
@@ -207,7 +207,7 @@ impl RowSet {
         }
     }
 
-    /// Deletes one row of those that are told apart by `_seq`, or of a STREAM table.
+    /// Deletes a row that is identified by `_seq`, or one version in a STREAM table.
     fn delete_by_seq(&mut self, seq: SeqId, log: &mut Log) {
         if self.plan.ttl_ms.is_none() {
             self.hide(&seq_identity(seq), log);
@@ -216,7 +216,7 @@ impl RowSet {
         }
     }
 
-    /// Removes one row of a STREAM table; the one before it is shown again, if there is one.
+    /// Removes one version from a STREAM table, which makes the previous version visible if there is one.
     fn remove_version(&mut self, seq: SeqId, log: &mut Log) {
         let Some((identity, _)) = self.versions.by_seq.remove(&seq) else {
             return;
@@ -268,14 +268,14 @@ impl RowSet {
         }
     }
 
-    /// When, on the server's clock, the oldest row ends.
+    /// Returns the server time at which the oldest row expires.
     pub(super) fn next_expiry_unix_ms(&self) -> Option<u64> {
         let ttl_ms = self.plan.ttl_ms?;
         let (oldest, _) = self.versions.by_seq.first()?;
         Some(oldest.unix_ms().saturating_add(ttl_ms))
     }
 
-    /// Removes what has ended by the server's clock.
+    /// Removes the rows that have expired by the server time `unix_ms`.
     pub(super) fn expire(&mut self, unix_ms: u64, log: &mut Log) {
         while self
             .next_expiry_unix_ms()

@@ -1,6 +1,6 @@
-//! Cells as bytes that compare as the cells do, so that an order of several columns is one comparison of bytes.
+//! Encodes values as order-preserving bytes, so that sorting by several columns is a single byte comparison.
 //!
-//! Every encoded cell knows its own end: concatenated cells compare column by column.
+//! Each encoded value is self-delimiting, so concatenated values compare column by column.
 
 use std::borrow::Cow;
 
@@ -13,13 +13,13 @@ use crate::value::DataType;
 
 const NULL: &str = "null";
 
-// First byte of a cell. A cell that is not of its column's type stands behind those that are.
+// The tag byte of a value. A value that is invalid for its column's type sorts after all valid ones.
 const NULL_FIRST: u8 = 0;
 const VALUE: u8 = 1;
 const UNREADABLE: u8 = 2;
 const NULL_LAST: u8 = 3;
 
-/// One column to order by.
+/// A sort column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Term {
     column: String,
@@ -51,7 +51,7 @@ impl From<&KeyField> for Term {
 }
 
 impl Term {
-    /// Appends the row's cell of this column. A column that is not there is NULL.
+    /// Appends the sort key of this column in `row`. A missing column counts as NULL.
     pub(super) fn append(&self, row: &Row, out: &mut Vec<u8>) {
         let cell = row.raw(&self.column).unwrap_or(NULL);
         if cell == NULL {
@@ -76,12 +76,13 @@ impl Term {
     }
 }
 
-/// `_seq` of a row.
+/// Returns the `_seq` of a row.
 pub(super) fn row_seq(row: &Row) -> Option<SeqId> {
     unquoted(row.raw(SEQ)?).parse().ok().map(SeqId)
 }
 
-/// None if the cell is not of that type. What was appended until then is to be taken away.
+/// Appends the sort key of a value. Returns `None` if it is invalid for the type, and the caller must then discard the
+/// partial output.
 fn append_ordered(cell: &str, data_type: DataType, out: &mut Vec<u8>) -> Option<()> {
     match data_type {
         DataType::Boolean => out.push(u8::from(Reader::new(cell).boolean().ok()?)),
@@ -110,7 +111,7 @@ fn append_ordered(cell: &str, data_type: DataType, out: &mut Vec<u8>) -> Option<
             read.ok()?;
             append_bytes(&bytes, out);
         }
-        // All values of a column have its length.
+        // All embeddings in a column have the same length, so they need no terminator.
         DataType::Embedding(_) => {
             let read = Reader::new(cell).array(&mut |item| {
                 let number = unquoted(item.raw()?);
@@ -122,7 +123,7 @@ fn append_ordered(cell: &str, data_type: DataType, out: &mut Vec<u8>) -> Option<
     Some(())
 }
 
-/// Numbers that JSON cannot hold are text.
+/// Strips the quotes from a number that is encoded as a string.
 fn unquoted(cell: &str) -> &str {
     let text = cell
         .strip_prefix('"')
@@ -138,7 +139,7 @@ fn text(cell: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-// First byte of a number.
+// The tag byte of a number.
 const INFINITE_BELOW: u8 = 0x10;
 const BELOW_ZERO: u8 = 0x20;
 const ZERO: u8 = 0x80;
@@ -146,11 +147,11 @@ const ABOVE_ZERO: u8 = 0xd0;
 const INFINITE: u8 = 0xe0;
 const NOT_A_NUMBER: u8 = 0xf0;
 
-// Makes every exponent that is read positive.
+// The bias that makes every exponent positive.
 const EXPONENT_BIAS: i32 = 0x4000;
 
-/// Appends a number by its decimal digits, exactly, whatever its type: sign, exponent, digits without zeros at either
-/// end. NaN stands after every number, and -0 is 0. None if the text is no number.
+/// Appends the exact sort key of a number of any type: its sign, exponent and significant digits. NaN sorts last, and
+/// -0 equals 0. Returns `None` if `text` is not a number.
 fn append_number(text: &str, out: &mut Vec<u8>) -> Option<()> {
     match text {
         "NaN" => out.push(NOT_A_NUMBER),
@@ -180,7 +181,7 @@ fn append_finite(text: &str, out: &mut Vec<u8>) -> Option<()> {
         out.push(ZERO);
         return Some(());
     }
-    // Of the first digit that is not zero.
+    // The exponent of the first significant digit.
     let exponent = i32::try_from(whole.len()).ok()? - i32::try_from(zeros).ok()? + exponent;
     let biased = u16::try_from(exponent.checked_add(EXPONENT_BIAS)?).ok()?;
     out.push(if is_below { BELOW_ZERO } else { ABOVE_ZERO });
@@ -199,7 +200,7 @@ fn append_finite(text: &str, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-/// UTF-8 compares as its code points do. Zero is escaped, so that the end can be told.
+/// Appends bytes and a terminator, escaping zero bytes. UTF-8 bytes sort in code point order.
 fn append_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     for byte in bytes {
         out.push(*byte);

@@ -9,14 +9,14 @@ use wasm_bindgen_test::wasm_bindgen_test as test;
 
 const MADE_MS: u64 = 1_767_225_600_000;
 
-/// Rows on a clock, fed with messages as a server writes them.
+/// Live rows with a virtual clock, which tests feed with server messages.
 struct Table {
     rows: LiveRows,
     now: Millis,
 }
 
 impl Table {
-    /// Acknowledged, with `extra` fields in the acknowledgement.
+    /// Creates an acknowledged subscription, with `extra` fields in the acknowledgement.
     fn new(extra: &Json) -> Self {
         let mut table = Self {
             rows: LiveRows::new(),
@@ -105,7 +105,7 @@ fn a_row_that_changes_its_place_stands_once() {
         changes[..],
         [RowChange::Removed { .. }, RowChange::Put { .. }]
     ));
-    // Equal cells: the key decides.
+    // Ties are broken by primary key.
     let ids: Vec<_> = table
         .rows
         .rows()
@@ -132,7 +132,7 @@ fn without_a_key_rows_are_told_apart_by_their_seq() {
         json!({"change_type": "update", "rows": [row(1, "c", 3)], "old_values": [row(1, "a", 1)]}),
     );
     assert_eq!(table.bodies(), ["b", "c"]);
-    // `_seq` of the old values is that of the delete.
+    // The `_seq` in the old values belongs to the delete.
     table.delete(&row(1, "b", 4), Some(2));
     assert_eq!(table.bodies(), ["c"]);
 }
@@ -162,7 +162,7 @@ fn c4_a_new_load_takes_the_place_of_the_rows_when_it_is_complete() {
     table.apply(SubscriptionEvent::Live);
     assert_eq!(table.bodies(), ["a", "B", "d"]);
     assert_eq!(table.rows.status(), LiveStatus::Live);
-    // A reader with a copy learns what is different, and no more.
+    // A reader with a copy receives only the differences.
     let changes = table.rows.changes_since(version).unwrap();
     assert_eq!(changes.count(), 3);
 }
@@ -225,7 +225,7 @@ fn a_stream_shows_the_newest_row_of_each_key_until_its_time_is_over() {
         row(2, "two", at(300)),
     ]);
     assert_eq!(table.bodies(), ["new", "two"]);
-    // One of several rows of a key, named by the seq that it had: the row before it is shown again.
+    // Deleting one version by its `old_seq` makes the previous version visible.
     table.delete(&row(1, "new", at(400)), Some(at(200)));
     assert_eq!(table.bodies(), ["old", "two"]);
     assert_eq!(table.rows.next_expiry(), Some(Millis(5_100)));

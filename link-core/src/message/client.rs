@@ -1,4 +1,4 @@
-//! What a client sends.
+//! The messages that a client sends.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -6,31 +6,32 @@ use serde_json::Value as Json;
 use super::Protocol;
 use crate::ids::{SeqId, SubscriptionId};
 
-/// A message from a client. `P` is how parameters are held: cells for the server, text for a client.
+/// A message from a client. `P` is the representation of parameters: parsed JSON on the server, and text in a client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ClientMessage<P = Vec<Json>> {
-    /// The first message, unless the upgrade carried a token; later, a newer token for the same account.
+    /// Authenticates the connection, unless the upgrade request had a token. Sent later, it renews the token of the
+    /// same user.
     Authenticate(Authenticate),
+    /// Starts a live query.
     Subscribe {
         subscription: SubscriptionRequest<P>,
     },
-    /// Asks for the next batch of a load.
+    /// Requests the next batch of a snapshot.
     NextBatch {
         subscription_id: SubscriptionId,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         last_seq_id: Option<SeqId>,
     },
-    Unsubscribe {
-        subscription_id: SubscriptionId,
-    },
-    /// Answered by `pong` if the client named that feature.
+    /// Stops a live query.
+    Unsubscribe { subscription_id: SubscriptionId },
+    /// A heartbeat. The server replies with `pong` if the client requested that feature.
     Ping,
-    /// SQL over the open socket, answered by `query_result`.
+    /// Runs SQL. The server replies with `query_result`.
     Query(Query<P>),
 }
 
-/// Who the client is and how it wants to talk.
+/// The client's credentials and requested protocol options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authenticate {
     #[serde(flatten)]
@@ -39,7 +40,7 @@ pub struct Authenticate {
     pub protocol: Option<Protocol>,
 }
 
-/// Proof of who the client is.
+/// A token, or a user name and password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "method", rename_all = "lowercase")]
 pub enum Credentials {
@@ -48,7 +49,7 @@ pub enum Credentials {
 }
 
 impl std::fmt::Debug for Credentials {
-    /// Without secrets.
+    /// Omits the secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Jwt { .. } => f.write_str("Jwt"),
@@ -57,28 +58,30 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// A live query to begin. An id that is in use is replaced.
+/// A request to start a live query. It replaces any subscription with the same id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SubscriptionRequest<P = Vec<Json>> {
     pub id: SubscriptionId,
     pub sql: String,
     #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
     pub params: Option<P>,
-    /// Absent: no initial rows for a client that negotiated a protocol without features, all rows for every other.
+    /// The initial rows to send. If it is absent, all rows are sent, except that a client that negotiated a protocol
+    /// without features receives none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub options: Option<SubscribeOptions>,
 }
 
-/// Which rows come first. `from` wins over `last_rows`, which wins over all rows.
+/// Options that select a subscription's initial rows. By default it loads all rows. `from` takes precedence over
+/// `last_rows`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscribeOptions {
-    /// Rows a batch; the server has a default and a limit.
+    /// The number of rows per batch. The server applies a default and a maximum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch_size: Option<u32>,
-    /// Only the newest rows; 0 for none.
+    /// Loads only this many of the newest rows. With 0, the subscription receives only changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_rows: Option<u64>,
-    /// Resume: only what changed after this seq.
+    /// Resumes after this sequence number, and loads only the rows that have changed since.
     #[serde(
         default,
         alias = "from_seq_id",
@@ -87,17 +90,17 @@ pub struct SubscribeOptions {
     pub from: Option<SeqId>,
 }
 
-/// SQL over the socket.
+/// A request to run SQL over the WebSocket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Query<P = Vec<Json>> {
-    /// Chosen by the client; stands in the answer.
+    /// A client-chosen id, which the server repeats in the response.
     pub id: String,
     pub sql: String,
     #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
     pub params: Option<P>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace_id: Option<String>,
-    /// A repeated write with the same id returns the first answer.
+    /// An idempotency key. A repeated write with the same id returns the first response instead of running again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<String>,
 }

@@ -1,6 +1,6 @@
-//! Rows as they came: JSON text that is read when somebody asks.
+//! Rows that are stored as the JSON text that the server sent, and parsed on demand.
 //!
-//! A client that only passes rows on never takes them apart, and one that keeps them keeps one piece of memory each.
+//! A client that only forwards rows never parses them, and one that keeps them needs one allocation per row.
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value as Json;
@@ -8,23 +8,26 @@ use serde_json::Value as Json;
 use crate::json::{JsonError, Reader};
 use crate::json_text::JsonText;
 
-/// Cells by column name.
+/// A row's values, keyed by column name.
 pub type RowObject = serde_json::Map<String, Json>;
 
-/// Name of the cell that every row has.
+/// The name of the sequence number column, which every row has.
 pub(crate) const SEQ: &str = "_seq";
 
-/// A row: an object with a cell for each column, and always `_seq`.
+/// A row of a live query: a JSON object with one field per column, plus `_seq`.
+///
+/// The row is stored as text. [`get`](Self::get) scans it on each call, so use [`cells`](Self::cells) to read many
+/// columns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct Row(JsonText);
 
 impl Row {
-    /// Takes the text of a JSON object.
+    /// Validates and wraps `text`.
     ///
     /// # Errors
     ///
-    /// If it is anything else.
+    /// Fails unless `text` is a JSON object.
     pub fn from_json(text: &str) -> Result<Self, JsonError> {
         let mut reader = Reader::new(text);
         let row = Self::read(&mut reader)?;
@@ -41,13 +44,13 @@ impl Row {
         }
     }
 
-    /// The row as it came.
+    /// Returns the row's JSON text.
     #[must_use]
     pub fn as_json(&self) -> &str {
         self.0.as_str()
     }
 
-    /// The JSON text of a cell.
+    /// Returns the JSON text of one column, or `None` if the row has no such column.
     #[must_use]
     pub fn raw(&self, column: &str) -> Option<&str> {
         let mut found = None;
@@ -56,7 +59,7 @@ impl Row {
             let cell = value.raw()?;
             if name == column {
                 found = Some(cell);
-                // Enough: what follows was checked when the row came.
+                // Stop early. The rest of the row was validated when it arrived.
                 return Err(value.wrong("nothing more"));
             }
             Ok(())
@@ -65,13 +68,13 @@ impl Row {
         found
     }
 
-    /// One cell.
+    /// Parses the value of one column. Returns `None` if the row has no such column.
     #[must_use]
     pub fn get(&self, column: &str) -> Option<Json> {
         serde_json::from_str(self.raw(column)?).ok()
     }
 
-    /// All cells.
+    /// Parses the values of all columns.
     #[must_use]
     pub fn cells(&self) -> RowObject {
         serde_json::from_str(self.as_json()).unwrap_or_default()

@@ -1,5 +1,5 @@
-//! What the server sends, as a client reads it. The server writes messages with rows through `codec` without going
-//! through these types.
+//! The messages that the server sends, as a client decodes them. The server encodes messages with rows directly through
+//! [`codec`](crate::codec) instead of these types.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -11,10 +11,11 @@ use crate::ids::{Role, SeqId, SubscriptionId, UserId};
 use crate::json_text::JsonText;
 use crate::value::{DataType, Field};
 
-/// A message from the server. Read by [`decode_server`](crate::codec::decode_server).
+/// A message from the server, as [`decode_server`](crate::codec::decode_server) returns it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum ServerMessage {
+    /// The credentials were accepted.
     AuthSuccess {
         user_id: UserId,
         /// The same as `user_id`.
@@ -22,69 +23,71 @@ pub enum ServerMessage {
         role: Role,
         protocol: Protocol,
     },
-    /// The server closes the socket after it.
-    AuthError {
-        message: String,
-    },
-    /// The token ends soon: send `authenticate` again.
+    /// Authentication failed. The server then closes the connection.
+    AuthError { message: String },
+    /// The token expires soon, so the client should send `authenticate` with a new one.
     AuthExpiring {
-        /// RFC 3339.
+        /// The expiry time in RFC 3339 format.
         expires_at: String,
     },
+    /// A subscription has started.
     SubscriptionAck(SubscriptionAck),
+    /// A batch of rows from a subscription's snapshot.
     InitialDataBatch {
         subscription_id: SubscriptionId,
         rows: Vec<Row>,
         batch_control: BatchControl,
     },
+    /// A change that completes its commit.
     Change(Change),
-    /// A `change` with `more`: the rows are those of no moment until one without it, or a `commit`, has followed.
+    /// A `change` with `more` set. The rows are inconsistent until a `change` without it, or a `commit`, follows.
     #[serde(skip_serializing)]
     PartialChange(Change),
-    /// Nothing more belongs to the changes before.
-    Commit {
-        subscription_id: SubscriptionId,
-    },
-    /// Everything received for the subscription is void; an acknowledgement and a load follow.
+    /// Marks the end of a commit whose last change had `more` set.
+    Commit { subscription_id: SubscriptionId },
+    /// The subscription's rows are obsolete. A new acknowledgement and snapshot follow.
     Resync {
         subscription_id: SubscriptionId,
         reason: ResyncReason,
     },
-    /// Ends the subscription, if there is one of that id.
+    /// An error, which terminates the subscription with this id if there is one.
     Error {
-        /// `subscribe`, `protocol` or `rate_limit` where no subscription is meant.
+        /// The subscription's id, or `subscribe`, `protocol` or `rate_limit` for an error that belongs to no
+        /// subscription.
         subscription_id: SubscriptionId,
         code: LiveErrorCode,
         message: String,
     },
+    /// The reply to `ping`.
     Pong,
-    /// Servers write it as a [`QueryResult`].
+    /// The response to a `query`. The server encodes it from a [`QueryResult`].
     #[serde(skip_serializing)]
     QueryResult(QueryReply),
 }
 
-/// A subscription began.
+/// The server's acknowledgement of a subscription, which describes its rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionAck {
     pub subscription_id: SubscriptionId,
-    /// 0: not counted.
+    /// The number of rows, or 0 if the server has not counted them.
     pub total_rows: u64,
     pub batch_control: BatchControl,
     /// The selected columns.
     pub schema: Vec<Field>,
-    /// Columns that identify a row; they are in every row, selected or not. Empty: rows are told apart by `_seq`.
+    /// The primary key columns, which every row includes even if they are not selected. If there are none, rows are
+    /// identified by `_seq`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key: Vec<KeyField>,
-    /// The order of the rows, before that of the key. These columns are in every row too.
+    /// The sort order, with ties broken by primary key. Every row includes these columns too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub order_by: Vec<OrderBy>,
-    /// Rows of the window that the server keeps.
+    /// The query's LIMIT, which is the size of the window that the server maintains.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
-    /// Of a STREAM table: a row ends this long after the time in its `_seq`.
+    /// The TTL of a STREAM table. A row expires this long after the time in its `_seq`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// Milliseconds since 1970 on the server's clock; absent from first-generation servers.
+    /// The server's time in milliseconds since the Unix epoch. First-generation servers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_time_ms: Option<u64>,
 }
@@ -105,28 +108,29 @@ pub struct OrderBy {
     pub nulls_first: bool,
 }
 
-/// One changed row.
+/// A change to one row of a subscription's result.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     pub subscription_id: SubscriptionId,
     pub change_type: ChangeType,
-    /// The new row, whole, of an insert or update.
+    /// The complete new row of an insert or update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows: Option<Vec<Row>>,
-    /// Of an update the old row, whole. Of a delete at least the key, and `_seq` of the delete itself.
+    /// The complete old row of an update. For a delete, it has at least the key, and the `_seq` of the delete itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_values: Option<Vec<Row>>,
-    /// Position of the change.
+    /// The change's sequence number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<SeqId>,
-    /// `_seq` of the row that was removed: finds it in STREAM tables, where a key may stand in several rows.
+    /// The `_seq` of the removed row. It identifies the row in a STREAM table, where several rows can have the same
+    /// key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_seq: Option<SeqId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<ChangeReason>,
 }
 
-/// What the receiver does with a change. Insert and update both put the row in the place of one with the same key.
+/// The kind of a change. Treat both insert and update as an upsert by primary key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChangeType {
@@ -135,51 +139,56 @@ pub enum ChangeType {
     Delete,
 }
 
-/// Why a change has another type than the statement that made it.
+/// The reason why a change's type differs from the statement that caused it. For example, an UPDATE can move a row out
+/// of the filter, which is delivered as a delete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeReason {
+    /// The row no longer matches the filter.
     LeftFilter,
+    /// The row now matches the filter.
     EnteredFilter,
+    /// The row is no longer within the LIMIT.
     LeftWindow,
+    /// The row is now within the LIMIT.
     EnteredWindow,
     #[serde(other)]
     Unknown,
 }
 
-/// Why a subscription begins anew.
+/// The reason why a subscription must reload its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ResyncReason {
-    /// ALTER TABLE.
+    /// The table was altered.
     SchemaChanged,
-    /// The resume point is older than what the server keeps of deleted rows.
+    /// The resume point is older than the server's retention of deleted rows.
     BelowResumeFloor,
-    /// The resume point is newer than anything that the server has.
+    /// The resume point is newer than the server's latest change.
     AheadOfServer,
-    /// A window cannot be resumed.
+    /// The query has a LIMIT, so it cannot be resumed.
     WindowReloaded,
-    /// The table's policies give the user other rows than before.
+    /// The rows that row-level security allows the user to see have changed.
     RightsChanged,
     #[serde(other)]
     Unknown,
 }
 
-/// Answer to a `query`, unread.
+/// The unparsed response to a `query`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryReply {
     pub id: String,
-    /// The whole message.
+    /// The text of the whole message.
     pub text: JsonText,
 }
 
-/// Answer to a `query`: the HTTP envelope and its id.
+/// The response to a `query`: the body of the equivalent HTTP response, with the query's id.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct QueryResult<Rows = Vec<Vec<Json>>> {
     pub id: String,
     pub status: Status,
     pub results: Vec<crate::http::QueryResult<Rows>>,
-    /// Milliseconds.
+    /// The execution time in milliseconds.
     pub took: f64,
     #[serde(default = "Option::default", skip_serializing_if = "Option::is_none")]
     pub error: Option<ServerError>,
@@ -197,7 +206,7 @@ impl<Rows> QueryResult<Rows> {
         }
     }
 
-    /// The envelope without the id.
+    /// Converts to the equivalent HTTP response.
     #[must_use]
     pub fn into_response(self) -> SqlResponse<Rows> {
         SqlResponse {
@@ -211,27 +220,27 @@ impl<Rows> QueryResult<Rows> {
 
 macro_rules! live_error_codes {
     ($($(#[doc = $doc:literal])+ $variant:ident = $text:literal,)+) => {
-        /// Why a subscription or a message was refused. The strings never change.
+        /// The reason why a subscription or WebSocket message failed. The wire strings never change.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
         pub enum LiveErrorCode {
             $($(#[doc = $doc])+ #[serde(rename = $text)] $variant,)+
-            /// From a newer server.
+            /// An unknown code from a newer server.
             #[serde(other)]
             Unknown,
         }
 
         impl LiveErrorCode {
-            /// Every code that this version sends.
+            /// All codes that this version sends.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The code of that string.
+            /// Returns the code with this wire string, or [`Unknown`](Self::Unknown).
             #[must_use]
             pub fn of(text: &str) -> Self {
                 let mut all = Self::ALL.iter().copied();
                 all.find(|code| code.as_str() == text).unwrap_or(Self::Unknown)
             }
 
-            /// The string on the wire.
+            /// Returns the code's wire string.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {
@@ -244,30 +253,30 @@ macro_rules! live_error_codes {
 }
 
 live_error_codes! {
-    /// Ended by KILL LIVE QUERY.
+    /// The subscription was terminated by KILL LIVE QUERY.
     SubscriptionKilled = "SUBSCRIPTION_KILLED",
-    /// A message other than `authenticate` came first.
+    /// The client sent another message before `authenticate`.
     AuthRequired = "AUTH_REQUIRED",
     /// The id is empty or too long.
     InvalidSubscriptionId = "INVALID_SUBSCRIPTION_ID",
-    /// The socket has as many subscriptions as it may.
+    /// The connection has reached its maximum number of subscriptions.
     SubscriptionLimitExceeded = "SUBSCRIPTION_LIMIT_EXCEEDED",
-    /// The right to the table was lost.
+    /// The caller no longer has permission to read the table.
     Unauthorized = "UNAUTHORIZED",
     /// The table does not exist, or the caller may not see it.
     NotFound = "NOT_FOUND",
-    /// The SQL is not one that can be kept live; the message names what.
+    /// The SQL is not valid for a live query. The message names the problem.
     InvalidSql = "INVALID_SQL",
-    /// A statement or clause that exists in the language but not in this server.
+    /// The statement or clause is valid SQL, but this server does not support it.
     Unsupported = "UNSUPPORTED",
-    /// The subscription cannot go on; subscribe again.
+    /// The subscription cannot continue. Subscribe again.
     SubscriptionFailed = "SUBSCRIPTION_FAILED",
-    /// The message is larger than the limit.
+    /// The message exceeds the size limit.
     MessageTooLarge = "MESSAGE_TOO_LARGE",
-    /// Too many messages.
+    /// The client sent too many messages.
     RateLimitExceeded = "RATE_LIMIT_EXCEEDED",
-    /// A binary message without MessagePack negotiated.
+    /// The client sent a binary message without negotiating MessagePack.
     UnsupportedData = "UNSUPPORTED_DATA",
-    /// The message is not one of the protocol.
+    /// The message is not a valid protocol message.
     Protocol = "PROTOCOL",
 }

@@ -1,19 +1,19 @@
-//! How long to wait before the next try, and when to stop trying.
+//! Exponential reconnect backoff with full jitter and an optional limit on attempts.
 
 use super::BackoffOptions;
 use crate::random::Random;
 
-// Doubling more often than this is above every sensible maximum.
+// More doublings than this would exceed any sensible maximum delay.
 const DOUBLINGS_MAX: u32 = 20;
 
-/// Failures in a row, and the random numbers that spread the clients of a server which comes back.
+/// The count of consecutive failures, and the jitter that spreads out clients when a server comes back.
 #[derive(Clone, Debug)]
 pub(super) struct Backoff {
     options: BackoffOptions,
     random: Random,
     failures: u32,
-    /// How many of them use up no attempt: those up to the first loss of an open connection. Later losses do, so that one
-    /// which never holds is given up in the end.
+    /// The number of failures that do not count as attempts: those up to the first loss of an open connection. Later
+    /// losses do count, so that a flapping connection is eventually abandoned.
     spared: u32,
 }
 
@@ -27,7 +27,7 @@ impl Backoff {
         }
     }
 
-    /// From the next failure on.
+    /// Changes the options, starting with the next failure.
     pub(super) fn set_options(&mut self, options: BackoffOptions) {
         self.options = options;
     }
@@ -36,18 +36,19 @@ impl Backoff {
         self.failures
     }
 
-    /// Tries in a row that came to nothing.
+    /// Returns the number of consecutive failed attempts.
     pub(super) fn attempts(&self) -> u32 {
         self.failures - self.spared
     }
 
-    /// A connection held.
+    /// Resets the backoff after a stable connection.
     pub(super) fn reset(&mut self) {
         self.failures = 0;
         self.spared = 0;
     }
 
-    /// An open connection was lost: as [`fail`](Self::fail), but all attempts are still there.
+    /// Like [`fail`](Self::fail), for the loss of an open connection. The first such loss leaves all attempts
+    /// available.
     pub(super) fn lose(&mut self, addresses: usize) -> Option<u64> {
         if self.spared == 0 {
             self.spared = self.failures.saturating_add(1);
@@ -55,8 +56,8 @@ impl Backoff {
         self.fail(addresses)
     }
 
-    /// One more failure: the delay before the next try, or none when that was the last. With several addresses the
-    /// bound doubles once all of them were tried.
+    /// Records a failure. Returns the delay before the next attempt, or `None` if no attempts are left. With several
+    /// servers, the delay's upper bound doubles only after each has been tried.
     pub(super) fn fail(&mut self, addresses: usize) -> Option<u64> {
         self.failures = self.failures.saturating_add(1);
         if self
@@ -142,7 +143,7 @@ mod tests {
         assert!(backoff.fail(1).is_some());
         assert!(backoff.lose(1).is_some());
         assert_eq!(backoff.attempts(), 0);
-        // The next connection did not hold.
+        // The next connection is lost before it becomes stable.
         assert!(backoff.lose(1).is_some());
         assert_eq!(backoff.fail(1), None);
         assert_eq!(backoff.attempts(), 2);

@@ -1,15 +1,17 @@
-//! Whether the server is still there. Any frame counts as life; after a silence the session asks.
+//! Detects a dead connection. Any frame shows that the server is alive, and after an idle period the session sends a
+//! ping.
 
 use super::HeartbeatOptions;
 use crate::time::Millis;
 
-/// When something was last heard, and whether an answer is due.
+/// The heartbeat timer of one connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Heartbeat {
     options: HeartbeatOptions,
     state: State,
 }
 
+/// The time of the last frame, or of the unanswered ping.
 #[derive(Clone, Copy, Debug)]
 enum State {
     Heard {
@@ -18,11 +20,11 @@ enum State {
     Asked {
         at: Millis,
     },
-    /// The server does not answer pings.
+    /// The server does not reply to pings.
     Off,
 }
 
-/// What is due.
+/// The action that the heartbeat requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Beat {
     Nothing,
@@ -38,7 +40,7 @@ impl Heartbeat {
         }
     }
 
-    /// For a server without `pong`: its silence means nothing.
+    /// Creates a disabled heartbeat, for a server that does not support `pong`.
     pub(super) fn off(options: HeartbeatOptions) -> Self {
         Self {
             options,
@@ -70,7 +72,7 @@ impl Heartbeat {
         }
     }
 
-    /// Asks at once, unless an answer is due already.
+    /// Requests a ping immediately, unless one is already in flight.
     pub(super) fn probe(&mut self, now: Millis) -> Beat {
         match self.state {
             State::Heard { .. } => {

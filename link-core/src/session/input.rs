@@ -1,86 +1,77 @@
-//! What a driver tells a session.
+//! The inputs that a driver feeds to a session.
 
 use super::ConnectionId;
 use crate::codec::Frame;
 use crate::ids::SubscriptionId;
 use crate::message::{Credentials, Params, SubscribeOptions};
 
-/// One event from outside.
+/// An event from the application, the network or the timer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// Begins, or begins again after [`Input::Disconnect`] or a failure. Subscriptions go on where they were.
+    /// Connects, or reconnects after [`Input::Disconnect`] or a failure. Existing subscriptions resume.
     Connect,
-    /// Closes the socket and stays away until [`Input::Connect`]. Subscriptions are kept; queries fail.
+    /// Closes the socket and stays offline until [`Input::Connect`]. Subscriptions are kept, and pending queries fail.
     Disconnect,
-    /// A socket that was asked for by [`Output::Dial`](super::Output::Dial) is open.
-    Opened {
-        connection: ConnectionId,
-    },
+    /// The socket that [`Output::Dial`](super::Output::Dial) requested is open.
+    Opened { connection: ConnectionId },
     /// A socket could not be opened.
     Failed {
         connection: ConnectionId,
-        /// Of the HTTP answer, if there was one instead of an upgrade: 401 means the token was refused.
+        /// The HTTP status, if the server responded without upgrading. 401 means that it rejected the token.
         status: Option<u16>,
         message: String,
     },
-    /// An open socket is closed, by whomever and for whatever reason.
+    /// An open socket was closed, for any reason.
     Closed {
         connection: ConnectionId,
-        /// Of the close frame, if there was one.
+        /// The code of the close frame, if there was one.
         code: Option<u16>,
         reason: String,
     },
-    /// A frame arrived. If [`is_gzip`](crate::codec::is_gzip) says so, inflate it first.
+    /// A frame arrived. Decompress it first if it matches [`is_gzip`](crate::codec::is_gzip).
     Frame {
         connection: ConnectionId,
         frame: Frame,
     },
-    /// The deadline of [`Output::Wait`](super::Output::Wait) is reached. Harmless at any other time.
+    /// The deadline of [`Output::Wait`](super::Output::Wait) has passed. Sending this at other times is harmless.
     Timer,
-    /// Answers [`Output::NeedCredentials`](super::Output::NeedCredentials).
+    /// The credentials that [`Output::NeedCredentials`](super::Output::NeedCredentials) requested.
     Credentials(Credentials),
-    /// Answers [`Output::NeedCredentials`](super::Output::NeedCredentials).
+    /// The credentials that [`Output::NeedCredentials`](super::Output::NeedCredentials) requested are unavailable.
     CredentialsFailed {
         failure: CredentialsFailure,
         message: String,
     },
-    /// Begins a live query, in any state of the link. An id in use is replaced.
+    /// Starts a live query, in any connection state. It replaces any subscription with the same id.
     Subscribe(Subscribe),
-    /// Ends a live query and forgets it; nothing comes for the id after that.
-    Unsubscribe {
-        id: SubscriptionId,
-    },
-    /// No more batches of a load are to be asked for until [`Input::Resume`]: the application is behind.
-    Pause {
-        id: SubscriptionId,
-    },
-    Resume {
-        id: SubscriptionId,
-    },
-    /// SQL over the socket, in any state of the link.
+    /// Removes a live query. The session emits no further events for its id.
+    Unsubscribe { id: SubscriptionId },
+    /// Stops requesting snapshot batches until [`Input::Resume`], because the application has fallen behind.
+    Pause { id: SubscriptionId },
+    /// Continues requesting snapshot batches after [`Input::Pause`].
+    Resume { id: SubscriptionId },
+    /// Runs SQL over the WebSocket. The query is queued until the connection is ready.
     Query(SocketQuery),
-    /// The answer is no longer wanted. What was sent may still be executed.
-    CancelQuery {
-        id: QueryId,
-    },
-    /// What the platform knows about the network.
+    /// Discards a query's response. A query that was already sent may still execute.
+    CancelQuery { id: QueryId },
+    /// A network change that the platform has reported.
     Network(NetworkHint),
 }
 
-/// A live query to begin.
+/// The description of a live query.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subscribe {
-    /// The application's name for it, 1 to [`NAME_BYTES_MAX`](super::NAME_BYTES_MAX) bytes.
+    /// The application's id for the subscription, of 1 to [`NAME_BYTES_MAX`](super::NAME_BYTES_MAX) bytes.
     pub id: SubscriptionId,
     pub sql: String,
     pub params: Option<Params>,
-    /// Of the first load; a reconnect goes on after it.
+    /// The options of the initial snapshot. After a reconnect, the subscription resumes instead.
     pub options: SubscribeOptions,
     pub delivery: Delivery,
 }
 
 impl Subscribe {
-    /// All rows, then every change, as events.
+    /// Describes a subscription that delivers all rows and then every change as events.
     pub fn new(id: impl AsRef<str>, sql: impl Into<String>) -> Self {
         Self {
             id: SubscriptionId::new(id),
@@ -92,47 +83,49 @@ impl Subscribe {
     }
 }
 
-/// In which form the application wants a live query.
+/// The form in which a live query is delivered to the application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Delivery {
-    /// Each batch and change as an event. [`LiveRows`](crate::live_rows::LiveRows) makes rows of them anywhere.
+    /// Each batch and change is an event. A [`LiveRows`](crate::live_rows::LiveRows) can build the rows from them.
     #[default]
     Events,
-    /// The session keeps the rows, [`Session::rows`](super::Session::rows), and says when they changed.
+    /// The session maintains the rows and reports when they change. Read them with
+    /// [`Session::rows`](super::Session::rows).
     Rows,
 }
 
-/// The driver's number for a query, not used twice while one is open.
+/// A driver-chosen query id, which must be unique among pending queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QueryId(pub u64);
 
-/// SQL to execute over the socket.
+/// A SQL request to run over the WebSocket.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SocketQuery {
     pub id: QueryId,
     pub sql: String,
     pub params: Option<Params>,
     pub namespace: Option<String>,
-    /// Makes a write repeatable, so that a lost connection does not end the query: it is sent again.
+    /// An idempotency key. With one, the query is sent again after a reconnect instead of failing.
     pub request_id: Option<String>,
 }
 
-/// What the platform says about the network.
+/// A network change that the platform has reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkHint {
-    /// There is a network again: try at once.
+    /// The network is back. The client reconnects immediately instead of waiting for the backoff.
     Online,
-    /// There is none: find out whether the connection lives. Not believed, since the server may be on this machine.
+    /// The network is down. The client sends a ping instead of disconnecting, because the server may be on the same
+    /// machine.
     Offline,
-    /// The application came back to the foreground, where timers run again: as `Online`.
+    /// The application returned to the foreground, where its timers run again. This has the same effect as `Online`.
     Visible,
 }
 
-/// Why there are no credentials.
+/// Whether a failure to obtain credentials can be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialsFailure {
-    /// Worth another try: no network, the login is busy.
+    /// A transient failure, such as a network error or a busy login endpoint.
     Temporary,
-    /// The session cannot go on: the refresh token has ended, the user said no.
+    /// A failure that ends the session, such as an expired refresh token or a user who declined to sign in.
     Permanent,
 }

@@ -1,4 +1,4 @@
-//! Frames from the server and what they lead to.
+//! Decodes frames from the server and dispatches their messages.
 
 use super::state_machine::{Link, Socket};
 use super::wire_ids::RESERVED;
@@ -8,7 +8,7 @@ use crate::ids::SubscriptionId;
 use crate::message::{Change, ClientMessage, LiveErrorCode, Params, Serialization, ServerMessage};
 use crate::time::Millis;
 
-/// Whether more changes belong to one that came.
+/// Whether a change is the last one of its commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Commit {
     GoesOn,
@@ -27,13 +27,14 @@ impl Session {
         };
         match decode_server(frame, serialization) {
             Ok(message) => self.message(message, now),
-            // A newer server's, which can be missed.
+            // A message type from a newer server is safe to ignore.
             Err(DecodeError::UnknownKind(_)) => {}
             Err(error) => self.unreadable(&error, now),
         }
     }
 
-    /// Going on would mean to have missed something: a new connection resumes before it.
+    /// Reconnects after an undecodable frame. Continuing could skip a change, whereas a new connection resumes before
+    /// it.
     fn unreadable(&mut self, error: &DecodeError, now: Millis) {
         let reason = DisconnectReason::Protocol {
             message: error.to_string(),
@@ -118,13 +119,13 @@ impl Session {
         } else if RESERVED.contains(&wire.as_str()) {
             self.event(SessionEvent::ServerRefused { code, message });
             if code == LiveErrorCode::RateLimitExceeded {
-                // What the server did not take is lost: a subscription or a load may wait for ever.
+                // The server dropped a message, so a subscription could wait forever. Reconnect to recover.
                 self.lost(DisconnectReason::RateLimited, Socket::NORMAL, now);
             }
         }
     }
 
-    /// Sends on an authenticated connection; without one the message is of no use.
+    /// Sends a message if the connection is authenticated, and drops it otherwise.
     pub(super) fn send(&mut self, message: &ClientMessage<Params>) {
         if let Link::Ready(ready) = &self.link {
             self.outputs.push_back(Output::Send {

@@ -1,8 +1,8 @@
-//! What a session is told once, at its start.
+//! Session configuration.
 
 use crate::message::{Compression, Feature, Protocol, Serialization};
 
-/// What every session understands.
+/// The protocol features that every session requests.
 pub const FEATURES: [Feature; 5] = [
     Feature::Resync,
     Feature::AuthExpiring,
@@ -11,26 +11,27 @@ pub const FEATURES: [Feature; 5] = [
     Feature::Commits,
 ];
 
-/// Settings of a [`Session`](super::Session).
+/// The settings of a [`Session`](super::Session).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionOptions {
-    /// Where to dial, `ws://host:port/v1/ws`, tried in turn. At least one;
-    /// [`websocket_url`](crate::http::websocket_url) makes one from the address of the HTTP API.
+    /// The WebSocket URLs to try in turn, such as `ws://host:port/v1/ws`. There must be at least one.
+    /// [`websocket_url`](crate::http::websocket_url) derives one from an HTTP URL.
     pub urls: Vec<String>,
     pub serialization: Serialization,
-    /// A driver that asks for gzip must inflate what it receives.
+    /// The compression to request. A driver that requests gzip must decompress the frames that it receives.
     pub compression: Compression,
     pub authenticate_by: AuthenticateBy,
     pub backoff: BackoffOptions,
     pub heartbeat: HeartbeatOptions,
-    /// How long a socket may take to open.
+    /// The timeout for opening a socket.
     pub open_timeout_ms: u64,
-    /// How long the server may take to answer the credentials.
+    /// The timeout for the server's response to the credentials.
     pub authenticate_timeout_ms: u64,
 }
 
 impl SessionOptions {
-    /// Defaults for one server: JSON, uncompressed, credentials in the first message, no end of trying.
+    /// Returns the defaults for one server: uncompressed JSON, credentials in the first message, and unlimited
+    /// reconnect attempts.
     pub fn new(url: impl Into<String>) -> Self {
         Self {
             urls: vec![url.into()],
@@ -44,7 +45,7 @@ impl SessionOptions {
         }
     }
 
-    /// What the session asks the server to speak.
+    /// Returns the protocol options that the session requests.
     #[must_use]
     pub fn protocol(&self) -> Protocol {
         Protocol {
@@ -55,26 +56,26 @@ impl SessionOptions {
     }
 }
 
-/// Where the credentials stand.
+/// The way in which credentials are sent when a WebSocket opens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AuthenticateBy {
-    /// In the first message: works everywhere.
+    /// In the first message. This works on every platform.
     #[default]
     Message,
-    /// A token in the header of the upgrade: one round trip less, but browsers cannot set headers. Passwords go in the
-    /// first message all the same.
+    /// In the `Authorization` header of the upgrade request, which saves a round trip. Browsers cannot set this header,
+    /// and passwords are still sent in the first message.
     Upgrade,
 }
 
-/// How a lost connection is sought again: each delay is drawn between 0 and a bound that doubles up to a maximum.
+/// The reconnect backoff. Each delay is random between 0 and an upper bound, which doubles after each failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackoffOptions {
-    /// Bound of the first delay.
+    /// The upper bound of the first delay. The default is 500 ms.
     pub delay_first_ms: u64,
-    /// Largest bound.
+    /// The maximum upper bound. The default is 30 seconds.
     pub delay_max_ms: u64,
-    /// Tries in a row that come to nothing before the session fails, at its start and after the loss of a connection;
-    /// none: it never gives up.
+    /// The number of consecutive failed attempts after which the session fails, both initially and after a lost
+    /// connection. The default, `None`, retries forever.
     pub attempts_max: Option<u32>,
 }
 
@@ -88,12 +89,12 @@ impl Default for BackoffOptions {
     }
 }
 
-/// How a dead connection is found out.
+/// The timing of the heartbeat that detects a dead connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatOptions {
-    /// Silence after which the session asks whether the server is there.
+    /// The idle time after which the client sends a ping. The default is 20 seconds.
     pub idle_ms: u64,
-    /// How long the answer may take.
+    /// The time that the server has to reply before the client reconnects. The default is 10 seconds.
     pub answer_ms: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What a session tells its driver.
+//! The actions, events and errors that a session returns to its driver.
 
 use super::{ConnectionId, QueryId};
 use crate::codec::Frame;
@@ -9,31 +9,35 @@ use crate::message::{
 };
 use crate::time::Millis;
 
-/// What the driver should do.
+/// An action for the driver to perform.
 #[derive(Clone, PartialEq)]
 pub enum Output {
-    /// Open a socket; answer with `Opened` or `Failed`. No other socket is wanted any more.
+    /// Open a socket, and report [`Opened`](super::Input::Opened) or [`Failed`](super::Input::Failed). Any earlier
+    /// socket is obsolete.
     Dial(Dial),
+    /// Send a frame on the socket.
     Send {
         connection: ConnectionId,
         frame: Frame,
     },
-    /// Close the socket, or give up opening it. The session has done with it: what still comes from it is ignored.
+    /// Close the socket, or stop opening it. The session ignores its further events.
     Close {
         connection: ConnectionId,
-        /// One that browsers allow: 1000 or 4000 and above.
+        /// A close code that browsers allow: 1000, or 4000 and above.
         code: u16,
         reason: &'static str,
     },
-    /// Answer with `Credentials` or `CredentialsFailed`, when it suits.
+    /// Obtain credentials, and report [`Credentials`](super::Input::Credentials) or
+    /// [`CredentialsFailed`](super::Input::CredentialsFailed). There is no deadline.
     NeedCredentials(CredentialsReason),
+    /// Pass an event to the application.
     Event(SessionEvent),
-    /// Nothing more to do until something happens or, at the latest, this moment: then feed `Timer`.
+    /// Wait for the next event. If the deadline passes first, report [`Timer`](super::Input::Timer).
     Wait(Option<Millis>),
 }
 
 impl std::fmt::Debug for Output {
-    /// Without what is sent: it may hold credentials.
+    /// Omits the frame's contents, which may include credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Dial(dial) => dial.fmt(f),
@@ -65,16 +69,16 @@ impl std::fmt::Debug for Output {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Dial {
     pub connection: ConnectionId,
-    /// With the query that the upgrade needs.
+    /// The URL, including the query string for the upgrade request.
     pub url: String,
-    /// For the header `Authorization: Bearer …`.
+    /// The token for the `Authorization: Bearer` header.
     pub bearer: Option<String>,
-    /// Failures in a row so far.
+    /// The number of consecutive failures so far.
     pub attempt: u32,
 }
 
 impl std::fmt::Debug for Dial {
-    /// Without the token.
+    /// Omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Dial")
             .field("connection", &self.connection)
@@ -84,83 +88,90 @@ impl std::fmt::Debug for Dial {
     }
 }
 
-/// Why credentials are wanted.
+/// The reason why the client needs credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialsReason {
-    /// To connect: those at hand will do, unless they are about to end.
+    /// The client is connecting. Cached credentials are fine unless they are about to expire.
     Connect,
-    /// Those in use are about to end, or have ended: fetch fresh ones.
+    /// The current credentials have expired or are about to. Fetch new ones.
     Expiring,
-    /// The server refused the last ones: fetch fresh ones. If these are refused too, the session fails.
+    /// The server rejected the last credentials. Fetch new ones. A second rejection fails the session.
     Refused,
 }
 
-/// What the application should know.
+/// An event for the application.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SessionEvent {
+    /// The connection is open and authenticated.
     Connected {
         user: UserId,
         role: Role,
         protocol: Protocol,
     },
-    /// The connection was lost or could not be made. Another try follows, except after `Disconnect`.
+    /// The connection was lost or could not be opened. The session retries, unless the application disconnected or
+    /// `Failed` follows.
     Disconnected {
         reason: DisconnectReason,
-        /// When the next try is due.
+        /// The time of the next attempt.
         retry_at: Option<Millis>,
     },
-    /// The session does not try any more, until `Connect`.
+    /// The session has stopped reconnecting until the next [`Input::Connect`](super::Input::Connect).
     Failed(SessionError),
+    /// An event of the live query `id`.
     Subscription {
         id: SubscriptionId,
         event: SubscriptionEvent,
     },
+    /// The outcome of the query `id`.
     Query {
         id: QueryId,
-        /// The message as it came: an [`SqlResponse`](crate::http::SqlResponse) with an id.
+        /// The unparsed message, which is a [`SqlResponse`](crate::http::SqlResponse) with an id.
         outcome: Result<JsonText, QueryError>,
     },
-    /// The server refused a message that belongs to no subscription.
+    /// The server rejected a message that belongs to no subscription.
     ServerRefused {
         code: LiveErrorCode,
         message: String,
     },
 }
 
-/// What happened to a live query. [`LiveRows::apply`](crate::live_rows::LiveRows::apply) takes all of them.
+/// An event of a live query. Pass every event to [`LiveRows::apply`](crate::live_rows::LiveRows::apply) to maintain its
+/// rows.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SubscriptionEvent {
-    /// A load begins.
+    /// The server has accepted the subscription and starts sending rows. This also happens after each reconnect and
+    /// resync.
     Acknowledged { ack: SubscriptionAck, load: Load },
-    /// Rows of a load (`Delivery::Events`).
+    /// A batch of rows from the snapshot. Sent only with `Delivery::Events`.
     Batch {
         rows: Vec<Row>,
         control: BatchControl,
     },
-    /// The load is complete.
+    /// The snapshot is complete, and live changes follow.
     Live,
-    /// `Delivery::Events`. During a resumed load too: the rows that were deleted meanwhile.
+    /// A change to one row. Sent only with `Delivery::Events`. A resumed load uses it too, for rows that were deleted
+    /// in the meantime.
     Change(Change),
-    /// The server begins anew; what was received stands until the next load is complete.
+    /// The server will send a new snapshot. Keep the current rows until it is complete.
     Resync { reason: ResyncReason },
-    /// The connection is gone; what was received stands.
+    /// The connection was lost. The current rows remain valid but may become stale.
     Offline,
-    /// `Delivery::Rows`: rows or status are different from before.
+    /// The rows or their status have changed. Sent only with `Delivery::Rows`.
     RowsChanged,
-    /// The subscription is over.
+    /// The subscription has failed, and no further events follow.
     Ended(SubscriptionError),
 }
 
-/// What a load means for the rows received before it.
+/// The relation between a load and the rows received before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
-    /// They are void.
+    /// The load is a complete snapshot that replaces the earlier rows.
     Fresh,
-    /// They stand; what changed since follows.
+    /// The earlier rows remain valid, and the load contains only what has changed since.
     Resumed,
 }
 
-/// Why there is no connection.
+/// The reason why a connection was lost or could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DisconnectReason {
     #[error("disconnected by the application")]
@@ -172,42 +183,42 @@ pub enum DisconnectReason {
     },
     #[error("connection closed{}: {reason}", code.map(|code| format!(" with code {code}")).unwrap_or_default())]
     Closed { code: Option<u16>, reason: String },
-    #[error("the connection took too long to open")]
+    #[error("timed out opening the connection")]
     OpenTimeout,
-    #[error("the server did not answer the credentials")]
+    #[error("timed out waiting for authentication")]
     AuthenticateTimeout,
-    #[error("the server refused the credentials: {message}")]
+    #[error("the server rejected the credentials: {message}")]
     Refused { message: String },
-    #[error("the credentials have ended")]
+    #[error("the credentials have expired")]
     Expired,
-    #[error("there are no credentials: {message}")]
+    #[error("no credentials available: {message}")]
     NoCredentials { message: String },
-    #[error("the server fell silent")]
+    #[error("the server stopped responding")]
     Silent,
-    #[error("the server sent what is no message of the protocol: {message}")]
+    #[error("the server violated the protocol: {message}")]
     Protocol { message: String },
     #[error("too many messages")]
     RateLimited,
 }
 
-/// Why a session failed.
+/// The reason why a session stopped reconnecting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// Twice in a row.
-    #[error("the server refused the credentials: {message}")]
+    /// The server rejected the credentials twice in a row.
+    #[error("the server rejected the credentials: {message}")]
     CredentialsRefused { message: String },
-    #[error("there are no credentials: {message}")]
+    #[error("no credentials available: {message}")]
     NoCredentials { message: String },
     #[error("gave up after {attempts} attempts: {last}")]
     AttemptsExhausted {
         attempts: u32,
         last: DisconnectReason,
     },
-    #[error("no address to connect to")]
+    #[error("no URL to connect to")]
     NoAddress,
 }
 
-/// Why a subscription ended.
+/// The reason why a subscription failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SubscriptionError {
     #[error("{}: {message}", code.as_str())]
@@ -215,16 +226,16 @@ pub enum SubscriptionError {
         code: LiveErrorCode,
         message: String,
     },
-    #[error("a session has at most {} subscriptions", super::SUBSCRIPTIONS_MAX)]
+    #[error("a session allows at most {} subscriptions", super::SUBSCRIPTIONS_MAX)]
     TooMany,
-    #[error("a subscription's id has 1 to {} bytes", super::NAME_BYTES_MAX)]
+    #[error("a subscription id must have 1 to {} bytes", super::NAME_BYTES_MAX)]
     InvalidId,
     #[error("the subscription is longer than {} bytes", super::MESSAGE_BYTES_MAX)]
     TooLarge,
 }
 
 impl SubscriptionError {
-    /// Whether the same subscription may work later.
+    /// Returns whether subscribing again later may succeed.
     #[must_use]
     pub const fn is_retryable(&self) -> bool {
         match self {
@@ -240,21 +251,22 @@ impl SubscriptionError {
     }
 }
 
-/// Why a query has no answer.
+/// The reason why a WebSocket query has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// It was sent and may have been executed. Give a `request_id` to have it sent again.
-    #[error("the connection was lost before the answer")]
+    /// The connection was lost after the query was sent, so it may have been executed. Set a `request_id` to have it
+    /// retried safely.
+    #[error("the connection was lost before the response")]
     Interrupted,
-    /// It was not sent.
-    #[error("the session was ended before the query was sent")]
+    /// The query was never sent, so it was not executed.
+    #[error("the session ended before the query was sent")]
     NotSent,
-    #[error("a session has at most {} open queries", super::QUERIES_MAX)]
+    #[error("a session allows at most {} pending queries", super::QUERIES_MAX)]
     TooMany,
     #[error("the query is longer than {} bytes", super::MESSAGE_BYTES_MAX)]
     TooLarge,
-    /// It was executed.
-    #[error("the rows of the answer are none: {0}")]
+    /// The query was executed, but its result could not be parsed.
+    #[error("cannot parse the result: {0}")]
     Unreadable(String),
 }
 

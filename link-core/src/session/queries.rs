@@ -1,29 +1,31 @@
-//! SQL over the socket: which queries wait to be sent, and which for their answer.
+//! Tracks WebSocket queries from submission until their response arrives.
 
 use super::{MESSAGE_BYTES_MAX, QUERIES_MAX, QueryError, QueryId, SocketQuery};
 use crate::codec::text_of;
 use crate::message::{ClientMessage, Params, Query};
 
-/// Queries without an answer, in the order in which they were asked.
+/// The pending queries, in submission order.
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     open: Vec<OpenQuery>,
     number: u64,
 }
 
+/// A pending query.
 #[derive(Debug)]
 struct OpenQuery {
-    /// Not used again in the session, so that the answer to a cancelled query meets no other.
+    /// The wire id. It is never reused, so the response to a cancelled query cannot match another.
     number: u64,
     query: SocketQuery,
     progress: Progress,
 }
 
+/// Whether a query has been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Waiting,
     Sent,
-    /// Sent on a connection that is gone, and to be sent again.
+    /// Sent on a lost connection, and waiting to be sent again.
     WaitingAgain,
 }
 
@@ -50,7 +52,7 @@ impl Queries {
         self.open.retain(|open| open.query.id != id);
     }
 
-    /// What is to be sent, once.
+    /// Marks the waiting queries as sent and returns their messages.
     pub(super) fn send(&mut self) -> Vec<ClientMessage<Params>> {
         let mut messages = Vec::new();
         for open in &mut self.open {
@@ -62,14 +64,15 @@ impl Queries {
         messages
     }
 
-    /// Which query an answer is for.
+    /// Removes the query with this wire id and returns its id.
     pub(super) fn answered(&mut self, wire: &str) -> Option<QueryId> {
         let number: u64 = wire.parse().ok()?;
         let index = self.open.iter().position(|open| open.number == number)?;
         Some(self.open.remove(index).query.id)
     }
 
-    /// The connection is gone. Returned are the queries that end with it; those that can be repeated wait again.
+    /// Handles a lost connection. Idempotent queries are queued again. Returns the other queries in flight, which have
+    /// failed.
     pub(super) fn interrupt(&mut self) -> Vec<QueryId> {
         let mut ended = Vec::new();
         self.open.retain_mut(|open| {
@@ -86,7 +89,7 @@ impl Queries {
         ended
     }
 
-    /// The session stops: every query ends.
+    /// Removes all queries and returns the error for each.
     pub(super) fn clear(&mut self) -> Vec<(QueryId, QueryError)> {
         let open = std::mem::take(&mut self.open);
         open.into_iter()

@@ -1,5 +1,4 @@
-//! The states of the link and what leads from one to another. The table of `docs/api/websocket.md` is tested against
-//! this file.
+//! The connection states and their transitions. A test checks them against the table in `docs/api/websocket.md`.
 
 use super::backoff::Backoff;
 use super::heartbeat::{Beat, Heartbeat};
@@ -15,14 +14,14 @@ use crate::message::{Authenticate, ClientMessage, Credentials, Feature, Protocol
 use crate::subscription::SeqSupport;
 use crate::time::Millis;
 
-// A connection that held this long was a good one: the next failure is the first again.
+// A connection that lasts this long is stable, which resets the backoff.
 const STABLE_MS: u64 = 5_000;
 
-// The longest time between two renewals on one connection, or tries at one, whatever server and application do. A
-// token that lives for less than twice as long is renewed after half of its life.
+// The pause between token renewals on one connection, which stops the server and the application from renewing in a
+// tight loop. For a short-lived token, it is capped at half of the token's lifetime.
 const RENEWAL_PAUSE_MS_MAX: u64 = 10_000;
 
-// Credentials are refused once for being stale; the second time they are wrong.
+// Credentials may be rejected once because they are stale. A second rejection means that they are wrong.
 const REFUSALS_MAX: u32 = 2;
 
 const HTTP_UNAUTHORIZED: u16 = 401;
@@ -32,9 +31,10 @@ const CLOSE_NORMAL: u16 = 1000;
 const CLOSE_PROTOCOL: u16 = 4400;
 const CLOSE_TIMEOUT: u16 = 4408;
 
-/// What an `auth_error` says when the credentials came too late, which is no fault of theirs.
+/// The message of an `auth_error` for credentials that arrived too late, which does not count as a rejection.
 const LATE_CREDENTIALS: &str = "Authentication timeout";
 
+/// The connection state, with the data of each state.
 #[derive(Debug)]
 pub(super) enum Link {
     Offline,
@@ -64,33 +64,33 @@ pub(super) struct Ready {
     renewal: Renewal,
 }
 
-/// Where newer credentials for an open connection are.
+/// The progress of renewing the credentials of an open connection.
 #[derive(Clone, Copy, Debug)]
 enum Renewal {
     NotDue,
-    /// The application was asked.
+    /// New credentials have been requested from the application.
     Asked,
-    /// To be asked for then.
+    /// New credentials will be requested at this time.
     DueAt(Millis),
-    /// Sent.
+    /// The last renewal finished at this time.
     Done {
         at: Millis,
     },
 }
 
-/// What outlives the states.
+/// The state that persists across connections.
 #[derive(Debug)]
 pub(super) struct LinkMemory {
     pub(super) backoff: Backoff,
-    /// Of the socket that is in use, or was last.
+    /// The id of the current or most recent socket.
     pub(super) connection: ConnectionId,
-    /// Which of the addresses is next.
+    /// The index of the next URL to try.
     address: usize,
-    /// Refused credentials in a row.
+    /// The number of consecutive credential rejections.
     refusals: u32,
-    /// Between renewals of credentials like the last ones.
+    /// The pause between renewals, based on the lifetime of the last token.
     renewal_pause_ms: u64,
-    /// Who was connected last.
+    /// The user of the last connection.
     user: Option<UserId>,
 }
 
@@ -146,7 +146,7 @@ impl Link {
         }
     }
 
-    /// Whether there is a socket, open or about to be.
+    /// Returns whether a socket is open or opening.
     pub(super) fn has_socket(&self) -> bool {
         matches!(
             self,
@@ -155,7 +155,7 @@ impl Link {
     }
 }
 
-/// Whether the server has closed the socket, or the session must.
+/// Whether a socket is already closed, or the session must close it with this code and reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Socket {
     Gone,
@@ -165,7 +165,7 @@ pub(super) enum Socket {
 impl Socket {
     pub(super) const PROTOCOL: Self = Self::Open {
         code: CLOSE_PROTOCOL,
-        reason: "not a message of the protocol",
+        reason: "invalid protocol message",
     };
     pub(super) const NORMAL: Self = Self::Open {
         code: CLOSE_NORMAL,
@@ -173,7 +173,7 @@ impl Socket {
     };
     const TIMEOUT: Self = Self::Open {
         code: CLOSE_TIMEOUT,
-        reason: "no answer in time",
+        reason: "timed out",
     };
 }
 
@@ -196,7 +196,7 @@ impl Session {
         self.retry();
     }
 
-    /// Begins a try, with the credentials that the wait before it calls for.
+    /// Starts a connection attempt, requesting credentials for the reason that was recorded with the backoff.
     fn retry(&mut self) {
         let reason = match self.link {
             Link::Backoff { reason, .. } => reason,
@@ -206,7 +206,7 @@ impl Session {
     }
 
     fn ask(&mut self, mut reason: CredentialsReason) {
-        // Also when the try with fresh ones came to nothing for another reason.
+        // A rejection still applies if the attempt after it failed for another reason.
         if self.memory.refusals > 0 {
             reason = CredentialsReason::Refused;
         }
@@ -254,7 +254,7 @@ impl Session {
                 let reason = DisconnectReason::NoCredentials { message };
                 self.lost(reason, Socket::Gone, now);
             }
-            // The connection lives on until the old ones end.
+            // The connection stays open until the old credentials expire.
             (Link::Ready(ready), _) if matches!(ready.renewal, Renewal::Asked) => {
                 let pause_ms = self.memory.renewal_pause_ms;
                 ready.renewal = match failure {
@@ -321,7 +321,7 @@ impl Session {
             credentials,
             protocol: Some(self.options.protocol()),
         };
-        // Text, whatever was negotiated: every server reads it.
+        // Always send JSON, which every server accepts regardless of the negotiated serialization.
         self.outputs.push_back(Output::Send {
             connection: self.memory.connection,
             frame: Frame::Text(authenticate_text(&message, self.bytes)),
@@ -337,7 +337,7 @@ impl Session {
     ) {
         self.memory.refusals = 0;
         let Link::Authenticating { .. } = self.link else {
-            // Renewed.
+            // This confirms a renewal on an open connection.
             return;
         };
         self.link = Link::Ready(Ready {
@@ -377,7 +377,7 @@ impl Session {
         }
     }
 
-    /// The server did not take the credentials. Fresh ones are worth one more try, at once.
+    /// Handles rejected credentials by retrying once, immediately, with new ones.
     fn refused(&mut self, message: String, socket: Socket, now: Millis) {
         self.drop_socket(socket, now);
         self.memory.refusals += 1;
@@ -429,7 +429,7 @@ impl Session {
         let held =
             matches!(&self.link, Link::Ready(ready) if now.since_ms(ready.since) >= STABLE_MS);
         if !held {
-            // Not at once: a server that ends every connection so must not be dialled without a pause.
+            // Back off, so that a server that closes every connection this way is not redialled in a tight loop.
             self.lost(DisconnectReason::Expired, Socket::Gone, now);
             return;
         }
@@ -442,7 +442,7 @@ impl Session {
         self.ask(CredentialsReason::Expiring);
     }
 
-    /// The connection, or the try at one, came to nothing: wait and try again.
+    /// Handles a lost connection or a failed attempt by scheduling the next attempt.
     pub(super) fn lost(&mut self, reason: DisconnectReason, socket: Socket, now: Millis) {
         if let Link::Ready(ready) = &self.link
             && now.since_ms(ready.since) >= STABLE_MS
@@ -483,7 +483,7 @@ impl Session {
         });
     }
 
-    /// Parts with the socket and what hangs on it. The caller says where the link goes.
+    /// Closes the socket and detaches its subscriptions and queries. The caller sets the next state.
     fn drop_socket(&mut self, socket: Socket, now: Millis) {
         if let (true, Socket::Open { code, reason }) = (self.link.has_socket(), socket) {
             self.outputs.push_back(Output::Close {
@@ -548,7 +548,7 @@ impl Session {
     }
 }
 
-/// How a client that authenticates by header says what it speaks.
+/// Builds the query string with which a client that authenticates by header requests its protocol options.
 fn upgrade_query(protocol: &Protocol) -> String {
     let features: Vec<&str> = protocol
         .features

@@ -1,4 +1,4 @@
-//! Subscriptions and queries of a session: kept across connections, attached to each.
+//! Manages a session's subscriptions and queries, which outlive connections and are attached to each new one.
 
 use super::state_machine::Link;
 use super::{
@@ -51,7 +51,7 @@ impl Session {
         }
     }
 
-    /// Begins or resumes it, if there is a connection.
+    /// Starts or resumes a subscription, if the connection is ready.
     fn attach(&mut self, id: &SubscriptionId) {
         let Link::Ready(ready) = &self.link else {
             return;
@@ -74,7 +74,7 @@ impl Session {
         }
     }
 
-    /// Whoever is connected now is not who the rows were for.
+    /// Resets all subscriptions because a different user has signed in.
     pub(super) fn change_user(&mut self) {
         for (_, subscription) in self.subscriptions.iter_mut() {
             subscription.change_user();
@@ -94,7 +94,7 @@ impl Session {
         self.tell_subscriptions();
     }
 
-    /// Does something with the subscription that has this id on the wire. What comes for any other is late.
+    /// Calls `act` on the subscription with this wire id. An unknown id belongs to a late message, which is ignored.
     pub(super) fn with_subscription(
         &mut self,
         wire: &SubscriptionId,
@@ -131,7 +131,7 @@ impl Session {
             return;
         };
         self.wire_names.release(wire);
-        // Rows stay readable until the application unsubscribes.
+        // The rows stay readable until the application unsubscribes.
         if self.rows(&name).is_none() {
             self.subscriptions.remove(&name);
         }
@@ -153,7 +153,7 @@ impl Session {
         }
     }
 
-    /// Removes rows whose time is over.
+    /// Removes the rows whose TTL has expired.
     pub(super) fn expire_rows(&mut self, now: Millis) {
         for subscription in self
             .subscriptions
@@ -165,7 +165,7 @@ impl Session {
         self.tell_subscriptions();
     }
 
-    /// Passes on what happened to one subscription.
+    /// Emits the pending events of one subscription.
     fn tell(&mut self, name: &SubscriptionId) {
         if let Some(subscription) = self.subscriptions.get_mut(name) {
             for event in subscription.take_events() {
@@ -202,7 +202,7 @@ impl Session {
         }
     }
 
-    /// The connection is gone, and with it the answers of what cannot be repeated.
+    /// Fails the queries in flight that are not idempotent, after the connection was lost.
     pub(super) fn interrupt_queries(&mut self) {
         for id in self.queries.interrupt() {
             let outcome = Err(QueryError::Interrupted);

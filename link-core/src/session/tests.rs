@@ -15,7 +15,7 @@ mod randomized;
 mod resume;
 mod transition_table;
 
-/// A session without a driver: the test plays the server, frame by frame.
+/// A session without a driver. The test acts as the server, frame by frame.
 struct Bench {
     session: Session,
     now: Millis,
@@ -35,7 +35,7 @@ impl Bench {
         }
     }
 
-    /// Connected, without subscriptions, and long enough for the connection to count as a good one.
+    /// Returns a session that has a stable connection and no subscriptions.
     fn ready() -> Self {
         let mut bench = Self::new();
         bench.connect();
@@ -58,7 +58,7 @@ impl Bench {
         assert_eq!(self.session.state(), LinkState::Ready);
     }
 
-    /// Loses the connection and finds another.
+    /// Drops the connection and opens a new one.
     fn reconnect(&mut self) {
         let connection = self.connection();
         self.input(Input::Closed {
@@ -83,7 +83,7 @@ impl Bench {
         }
     }
 
-    /// Lets the time pass until the session wants to be called, and calls it.
+    /// Advances the clock to the session's deadline and fires the timer.
     fn wait(&mut self) {
         if let Output::Wait(Some(deadline)) = self.session.poll_output(self.now) {
             self.now = deadline;
@@ -102,7 +102,7 @@ impl Bench {
         std::mem::take(&mut self.outputs)
     }
 
-    /// The messages sent since the last look.
+    /// Returns the messages sent since the last call.
     fn sent(&mut self) -> Vec<serde_json::Value> {
         self.take()
             .into_iter()
@@ -115,7 +115,7 @@ impl Bench {
             .collect()
     }
 
-    /// The events since the last look.
+    /// Returns the events emitted since the last call.
     fn events(&mut self) -> Vec<SessionEvent> {
         self.take()
             .into_iter()
@@ -126,7 +126,7 @@ impl Bench {
             .collect()
     }
 
-    /// What the subscription `s` was told since the last look, in short.
+    /// Returns a summary of the events of subscription `s` since the last call.
     fn told(&mut self) -> Vec<String> {
         self.events()
             .into_iter()
@@ -186,7 +186,7 @@ fn ack(wire: &str) -> serde_json::Value {
         "key": [{"name": "id", "data_type": "BigInt"}]})
 }
 
-/// A batch with rows of these ids, whose `_seq` is the id.
+/// Returns a batch of rows with these ids. Each row's `_seq` equals its id.
 fn batch(wire: &str, ids: &[u64], has_more: bool, last: Option<u64>) -> serde_json::Value {
     let rows: Vec<_> = ids
         .iter()
@@ -215,7 +215,7 @@ fn error(wire: &str, code: &str) -> serde_json::Value {
     json!({"type": "error", "subscription_id": wire, "code": code, "message": "no"})
 }
 
-/// The invariants of the page for people who write clients, each with a test.
+/// Checks that every client invariant in the protocol documentation has a test.
 #[test]
 fn every_invariant_of_the_page_has_a_test_of_its_number() {
     let page = include_str!("../../../docs/api/websocket.md");
@@ -253,7 +253,7 @@ fn the_page_names_every_reason_of_a_resync() {
     }
 }
 
-/// A cell that is text.
+/// Returns the value of a string column.
 fn cell(row: &Row, column: &str) -> String {
     row.get(column).unwrap().as_str().unwrap().to_owned()
 }

@@ -1,39 +1,39 @@
-//! Ids of subscriptions on one connection.
+//! Assigns the subscription ids that are used on the wire.
 //!
-//! Whatever is in flight when a subscription ends still arrives. If its id were used again on the same connection,
-//! those frames, an acknowledgement among them, would be taken for the new subscription's. So an id goes onto the wire
-//! as it is once for each connection, and with a number after that.
+//! Frames in flight still arrive after a subscription is removed. If its id were reused on the same connection, those
+//! frames, possibly including an acknowledgement, would be mistaken for the new subscription's. So an id is sent
+//! unchanged only once per connection, and gets a numeric suffix after that.
 
 use crate::ids::SubscriptionId;
 use crate::sorted_map::SortedMap;
 
-// Every name beyond these gets a number, used before or not.
+// The number of used ids to remember. Beyond it, every id gets a suffix.
 const USED_MAX: usize = 4_096;
 
-/// Stands between an id and its number. An id that has one gets a number always, so that no two meet.
+/// The separator before the suffix. An id that contains it always gets a suffix, which prevents collisions.
 const SEPARATOR: char = '~';
 
-/// Ids under which the server reports what belongs to no subscription.
+/// The ids under which the server reports errors that belong to no subscription.
 pub(super) const RESERVED: [&str; 3] = ["subscribe", "protocol", "rate_limit"];
 
-/// Which wire id stands for which of the application's ids.
+/// The mapping from wire ids to the application's ids.
 #[derive(Debug, Default)]
 pub(super) struct WireNames {
     names: SortedMap<SubscriptionId, SubscriptionId>,
-    /// Ids that went onto the wire without a number, at most [`USED_MAX`].
+    /// The ids that were sent without a suffix, up to [`USED_MAX`].
     used: SortedMap<SubscriptionId, SubscriptionId>,
-    /// Rises over all connections.
+    /// The last suffix, which keeps increasing across connections.
     number: u64,
 }
 
 impl WireNames {
-    /// A new connection begins.
+    /// Forgets all ids, for a new connection.
     pub(super) fn clear(&mut self) {
         self.names = SortedMap::default();
         self.used = SortedMap::default();
     }
 
-    /// A wire id for `name` that was not on this connection yet.
+    /// Returns a wire id for `name` that has not been used on this connection.
     pub(super) fn assign(&mut self, name: &SubscriptionId) -> SubscriptionId {
         let plain = !name.as_str().contains(SEPARATOR)
             && !RESERVED.contains(&name.as_str())
@@ -53,7 +53,7 @@ impl WireNames {
         self.names.get(wire)
     }
 
-    /// What still arrives for it is ignored.
+    /// Releases a wire id, so that late frames for it are ignored.
     pub(super) fn release(&mut self, wire: &SubscriptionId) {
         self.names.remove(wire);
     }

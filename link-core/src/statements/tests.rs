@@ -129,10 +129,10 @@ proptest! {
             prop_assert_eq!(&text[statement.start..statement.start + statement.text.len()], statement.text);
             prop_assert!(statement.start >= end && !statement.text.is_empty());
             prop_assert!(statement.code_bytes <= statement.text.len());
-            // Between two statements stands nothing that would be one.
+            // The text between two statements contains no statement.
             prop_assert_eq!(split(&text[end..statement.start]).count(), 0);
             end = statement.start + statement.text.len();
-            // A statement by itself is the same statement.
+            // Splitting a statement again returns the same statement.
             let again: Vec<_> = split(statement.text).map(|s| s.text).collect();
             prop_assert_eq!(again, vec![statement.text]);
         }

@@ -1,19 +1,23 @@
-//! Rows that a session keeps for its application. Once complete they are always those of one moment: the changes of a commit, and
-//! all that a resume brings, are held back until the last has come.
+//! The rows that a session maintains for `Delivery::Rows`.
+//!
+//! After the initial load they are always a consistent snapshot, because the changes of a commit or of a resume are
+//! buffered and applied together.
 
 use crate::live_rows::{LiveRows, LiveStatus};
 use crate::session::{Load, SubscriptionEvent};
 use crate::time::Millis;
 
-/// A client that is slower than the writers never reaches the end. After so many messages it shows what it has.
+/// The maximum number of buffered messages. A client that is slower than the writers would never catch up, so it then
+/// applies what it has.
 const HELD_MAX: usize = 1 << 19;
 
+/// The visible rows, and the events that are not applied to them yet.
 #[derive(Debug, Default)]
 pub(super) struct KeptRows {
     pub(super) rows: LiveRows,
-    /// They outlast a connection, since the resume point is behind them.
+    /// The buffered events. They survive a reconnect, because the resume point is already past them.
     held: Vec<SubscriptionEvent>,
-    /// What the application knows of.
+    /// The version and status that the application was last notified of.
     told: (u64, LiveStatus),
 }
 
@@ -55,7 +59,7 @@ impl KeptRows {
         self.rows.clear();
     }
 
-    /// Whether rows or status have changed since the last call.
+    /// Returns whether the rows or their status have changed since the last call.
     pub(super) fn has_news(&mut self) -> bool {
         let current = (self.rows.version(), self.rows.status());
         std::mem::replace(&mut self.told, current) != current

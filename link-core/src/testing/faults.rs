@@ -1,23 +1,23 @@
-//! What can go wrong on a [`Wire`](super::Wire), and how often.
+//! Fault injection settings for a [`Wire`](super::Wire).
 
 use crate::random::Random;
 use crate::time::Millis;
 
-/// Faults, each with its chance in a thousand.
+/// The faults of a simulated network. Probabilities are in parts per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Faults {
-    /// Each frame takes between 0 and this.
+    /// The maximum latency of a frame.
     pub delay_ms_max: u64,
-    /// After each arrival or deadline the connection is cut.
+    /// The probability that the connection breaks after each arrival or deadline.
     pub cut_per_mille: u64,
-    /// A side that learns of a cut does so between 0 and this after it.
+    /// The maximum delay before one side notices a broken connection.
     pub notice_ms_max: u64,
-    /// A dial fails.
+    /// The probability that a connection attempt fails.
     pub refuse_per_mille: u64,
 }
 
 impl Faults {
-    /// Everything arrives at once.
+    /// Returns a perfect network without latency.
     #[must_use]
     pub const fn none() -> Self {
         Self {
@@ -28,7 +28,7 @@ impl Faults {
         }
     }
 
-    /// A bad network.
+    /// Returns a very unreliable network.
     #[must_use]
     pub const fn many() -> Self {
         Self {
@@ -47,7 +47,7 @@ impl Faults {
         random.up_to(999) < self.refuse_per_mille
     }
 
-    /// At once as often as late.
+    /// Returns the time at which one side notices a broken connection, which is immediately in half of all cases.
     pub(super) fn notice(self, random: &mut Random, now: Millis) -> Millis {
         if random.up_to(1) == 0 {
             now

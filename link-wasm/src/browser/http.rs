@@ -1,4 +1,4 @@
-//! Tokens and statements by `fetch`.
+//! Signs in and runs statements with `fetch`.
 
 use futures::future::LocalBoxFuture;
 use futures::lock::Mutex;
@@ -17,24 +17,23 @@ pub(super) const UNAUTHORIZED: u16 = 401;
 
 #[wasm_bindgen]
 extern "C" {
-    /// That of a window or of a worker.
+    /// The global `fetch` of a window or worker.
     fn fetch(request: &Request) -> Promise;
 }
 
-/// Who the client is.
+/// The credentials of a [`Client`](super::Client).
 pub enum Auth {
-    Password {
-        user: String,
-        password: String,
-    },
-    /// Is asked for the first token, and whenever one ends or is refused.
+    /// A user name and password. The client signs in again whenever its token expires.
+    Password { user: String, password: String },
+    /// A callback that returns a token. It is called for the first token, and whenever one expires or is rejected.
     Token(Box<dyn Fn() -> LocalBoxFuture<'static, Result<String, String>>>),
 }
 
+/// An HTTP client with a cached token.
 pub(super) struct Http {
     url: String,
     auth: Auth,
-    /// Locked while one is fetched, so that all who need it wait for the same.
+    /// The cached token. It stays locked during a fetch, so that concurrent callers share the result.
     token: Mutex<Option<Token>>,
 }
 
@@ -52,8 +51,8 @@ impl Http {
     }
 
     pub async fn credentials(&self) -> Result<Credentials, Error> {
-        let mut known = self.token.lock().await;
-        let token = match (&*known, &self.auth) {
+        let mut cached = self.token.lock().await;
+        let token = match (&*cached, &self.auth) {
             (Some(token), _) if !token.needs_refresh(whole(Date::now())) => {
                 token.as_str().to_owned()
             }
@@ -63,7 +62,7 @@ impl Http {
                 login_reply(status, body.as_bytes())?.access_token
             }
         };
-        *known = Some(Token::new(&token));
+        *cached = Some(Token::new(&token));
         Ok(Credentials::Jwt { token })
     }
 
@@ -72,14 +71,14 @@ impl Http {
             sql: sql.to_owned(),
             params: Some(params.to_vec()),
             namespace_id: None,
-            // Browsers send a request again by themselves when a reused connection ends.
+            // Browsers silently resend a request when a reused connection closes, so make it idempotent.
             request_id: Some(format!(
                 "{:x}{:x}",
                 Math::random().to_bits(),
                 Math::random().to_bits()
             )),
         };
-        let ask = async || {
+        let attempt = async || {
             send(&HttpRequest::sql(
                 &self.url,
                 &request,
@@ -87,18 +86,18 @@ impl Http {
             ))
             .await
         };
-        let (mut status, mut body) = ask().await?;
+        let (mut status, mut body) = attempt().await?;
         if status == UNAUTHORIZED {
             self.forget_token().await;
-            (status, body) = ask().await?;
+            (status, body) = attempt().await?;
         }
         Ok(sql_reply(status, body.as_bytes())?)
     }
 }
 
-/// Status and body of the answer.
+/// Sends a request and returns the response's status and body.
 async fn send(request: &HttpRequest) -> Result<(u16, String), Error> {
-    let answer = async {
+    let exchange = async {
         let init = RequestInit::new();
         init.set_method(request.method.as_str());
         init.set_body(&request.body.as_deref().into());
@@ -111,12 +110,12 @@ async fn send(request: &HttpRequest) -> Result<(u16, String), Error> {
         let body = JsFuture::from(response.text()?).await?;
         Ok((response.status(), body.as_string().unwrap_or_default()))
     };
-    answer
+    exchange
         .await
         .map_err(|error| Error::Unreachable(message_of(&error)))
 }
 
-/// Of what the platform has thrown.
+/// Returns the message of a JavaScript exception.
 pub(super) fn message_of(error: &JsValue) -> String {
     error.unchecked_ref::<js_sys::Error>().message().into()
 }

@@ -1,4 +1,4 @@
-//! A WebSocket whose events become inputs of a session.
+//! Converts a browser WebSocket's events to session inputs.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -9,21 +9,21 @@ use kalam_link_core::session::{Dial, Input};
 use wasm_bindgen::prelude::*;
 use web_sys::{CloseEvent, Event, MessageEvent, WebSocket};
 
-/// Closes when it is dropped, and tells nothing after that.
+/// A WebSocket with its event listeners. Dropping it closes the socket and stops its events.
 pub(super) struct Socket {
     socket: WebSocket,
     _listeners: [EventListener; 3],
 }
 
 impl Socket {
-    pub fn open(dial: &Dial, tell: impl Fn(Input) + 'static) -> Result<Self, JsValue> {
+    pub fn open(dial: &Dial, send_input: impl Fn(Input) + 'static) -> Result<Self, JsValue> {
         let (socket, connection, was_open) = (
             WebSocket::new(&dial.url)?,
             dial.connection,
             Cell::new(false),
         );
-        let hear = Rc::new(move |event: &Event| {
-            tell(if let Some(message) = event.dyn_ref::<MessageEvent>() {
+        let on_event = Rc::new(move |event: &Event| {
+            send_input(if let Some(message) = event.dyn_ref::<MessageEvent>() {
                 Input::Frame {
                     connection,
                     frame: Frame::Text(message.data().as_string().unwrap_or_default()),
@@ -47,8 +47,8 @@ impl Socket {
             });
         });
         let listen = |name| {
-            let hear = Rc::clone(&hear);
-            EventListener::new(&socket, name, move |event| hear(event))
+            let on_event = Rc::clone(&on_event);
+            EventListener::new(&socket, name, move |event| on_event(event))
         };
         Ok(Self {
             _listeners: ["open", "message", "close"].map(listen),
@@ -57,12 +57,12 @@ impl Socket {
     }
 
     pub fn send(&self, text: &str) {
-        // It fails only before the socket is open, when a session sends nothing.
+        // Sending fails only before the socket is open, and a session sends nothing then.
         let _ = self.socket.send_with_str(text);
     }
 
     pub fn close(&self, code: u16, reason: &str) {
-        // It is given up in any case.
+        // The socket is abandoned even if closing fails.
         let _ = self.socket.close_with_code_and_reason(code, reason);
     }
 }

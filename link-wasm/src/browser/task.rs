@@ -1,4 +1,5 @@
-//! Drives a session. Everything reaches it as a message, so a listener may use the client while it is called.
+//! The task that drives the browser client's session. Everything reaches it through a channel, so a listener can safely
+//! call back into the client.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -30,20 +31,22 @@ extern "C" {
 
 type Listener = Box<dyn FnMut(Result<&LiveRows, Error>)>;
 
+/// A message to the task.
 pub(super) enum Message {
     Input(Input),
-    Begin(Subscribe, Listener),
-    End(SubscriptionId),
+    Subscribe(Subscribe, Listener),
+    Unsubscribe(SubscriptionId),
 }
 
 impl Message {
-    /// The task takes it before the next event of the page, so few wait.
+    /// Sends the message. The queue stays short, because the task drains it before the page's next event.
     pub fn post(self, task: &UnboundedSender<Self>) {
-        // Without the task there is no client that would miss it.
+        // The task exits only after the last client has been dropped.
         let _ = task.unbounded_send(self);
     }
 }
 
+/// The state of the task.
 pub(super) struct Task {
     session: Session,
     http: Rc<Http>,
@@ -72,20 +75,20 @@ impl Task {
             ("focus", NetworkHint::Visible),
         ]
         .map(|(name, hint)| {
-            let tell = self.teller();
+            let send_input = self.input_sender();
             EventListener::new(js_sys::global().unchecked_ref(), name, move |_| {
-                tell(Input::Network(hint))
+                send_input(Input::Network(hint))
             })
         });
         while let Some(message) = messages.next().await {
             match message {
                 Message::Input(input) => self.feed(input),
-                Message::Begin(request, listener) => {
+                Message::Subscribe(request, listener) => {
                     self.listeners.insert(request.id.clone(), listener);
                     self.feed(Input::Subscribe(request));
                     self.feed(Input::Connect);
                 }
-                Message::End(id) => {
+                Message::Unsubscribe(id) => {
                     self.listeners.remove(&id);
                     self.feed(Input::Unsubscribe { id });
                 }
@@ -93,7 +96,7 @@ impl Task {
         }
     }
 
-    fn teller(&self) -> impl Fn(Input) + use<> {
+    fn input_sender(&self) -> impl Fn(Input) + use<> {
         let sender = self.sender.clone();
         move |input| Message::Input(input).post(&sender)
     }
@@ -117,32 +120,33 @@ impl Task {
                 ) => socket.send(&text),
                 (Output::Close { code, reason, .. }, Some(socket)) => socket.close(code, reason),
                 (Output::Send { .. } | Output::Close { .. }, _) => {}
-                (Output::NeedCredentials(reason), _) => self.ask(reason),
-                (Output::Event(event), _) => self.tell(event),
+                (Output::NeedCredentials(reason), _) => self.request_credentials(reason),
+                (Output::Event(event), _) => self.notify_listeners(event),
             }
         }
     }
 
-    /// The deadline moves with every frame. A timer that rings too early costs less than a new one each time.
+    /// Sets the timer, unless it is already due earlier. The deadline moves with every frame, and firing early is
+    /// cheaper than creating a timer each time.
     fn wait(&mut self, deadline: Option<Millis>, now: Millis) {
         if let Some(at) = deadline
             && self.timer.as_ref().is_none_or(|(set, _)| at < *set)
         {
-            let (tell, delay) = (
-                self.teller(),
+            let (send_input, delay) = (
+                self.input_sender(),
                 i32::try_from(at.since_ms(now) + 1).unwrap_or(i32::MAX),
             );
             self.timer = Some((
                 at,
-                Timeout::new(delay.unsigned_abs(), move || tell(Input::Timer)),
+                Timeout::new(delay.unsigned_abs(), move || send_input(Input::Timer)),
             ));
         }
     }
 
     fn dial(&mut self, dial: &Dial) {
-        match Socket::open(dial, self.teller()) {
+        match Socket::open(dial, self.input_sender()) {
             Ok(socket) => self.socket = Some(socket),
-            Err(error) => self.teller()(Input::Failed {
+            Err(error) => self.input_sender()(Input::Failed {
                 connection: dial.connection,
                 status: None,
                 message: message_of(&error),
@@ -150,8 +154,8 @@ impl Task {
         }
     }
 
-    fn ask(&self, reason: CredentialsReason) {
-        let (http, tell) = (Rc::clone(&self.http), self.teller());
+    fn request_credentials(&self, reason: CredentialsReason) {
+        let (http, send_input) = (Rc::clone(&self.http), self.input_sender());
         let has_rows = self
             .listeners
             .keys()
@@ -161,14 +165,15 @@ impl Task {
             if reason != CredentialsReason::Connect {
                 http.forget_token().await;
             }
-            tell(http.credentials().await.map_or_else(
+            send_input(http.credentials().await.map_or_else(
                 |error| {
                     let failure = match error {
                         Error::Reply(ReplyError::Auth {
                             status: UNAUTHORIZED,
                             ..
                         }) => CredentialsFailure::Permanent,
-                        // A function that has worked before fails while the network is gone.
+                        // A callback that has worked before is probably failing because the network is down, so retry
+                        // it.
                         Error::NoToken(_) if !has_rows => CredentialsFailure::Permanent,
                         _ => CredentialsFailure::Temporary,
                     };
@@ -182,7 +187,7 @@ impl Task {
         });
     }
 
-    fn tell(&mut self, event: SessionEvent) {
+    fn notify_listeners(&mut self, event: SessionEvent) {
         match event {
             SessionEvent::Failed(error) => {
                 for listener in self.listeners.values_mut() {

@@ -1,5 +1,5 @@
-// A host that keeps what it is told to do, a call a line.
-export class KeepingHost {
+// A host that records its calls, one per line.
+export class RecordingHost {
   constructor() {
     this.calls = [];
     this.time = 1_000;

@@ -1,4 +1,4 @@
-//! The link with a host of JavaScript, in a browser.
+//! Tests the link with a JavaScript host, in a browser.
 
 #![cfg(target_arch = "wasm32")]
 

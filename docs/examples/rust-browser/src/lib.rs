@@ -1,4 +1,4 @@
-//! Notes that every window of their owner shows at once.
+//! A notes app that stays in sync across all of a user's browser windows.
 #![cfg(target_arch = "wasm32")]
 
 use kalam_link_wasm::browser::{Auth, Client, Live, LiveRows, json};
@@ -7,6 +7,7 @@ use web_sys::Element;
 
 const TABLE: &str = "CREATE USER TABLE IF NOT EXISTS notes (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), body TEXT)";
 
+/// A signed-in client and the live query that renders its notes.
 #[wasm_bindgen]
 pub struct Notes {
     client: Client,
@@ -15,7 +16,7 @@ pub struct Notes {
 
 #[wasm_bindgen]
 impl Notes {
-    /// Keeps the newest notes in `list`.
+    /// Signs in, and keeps `list` updated with the ten newest notes.
     pub async fn open(
         url: &str,
         user: String,
@@ -24,7 +25,7 @@ impl Notes {
     ) -> Result<Self, JsError> {
         let client = Client::new(url, Auth::Password { user, password });
         client.query(TABLE, &[]).await?;
-        // With Leptos, Yew or Dioxus this sets a signal.
+        // With Leptos, Yew or Dioxus, this callback would set a signal.
         let live = client.live(
             "SELECT body FROM notes ORDER BY id DESC LIMIT 10",
             &[],
@@ -38,6 +39,7 @@ impl Notes {
         })
     }
 
+    /// Inserts a note. The live query then shows it.
     pub async fn add(&self, body: &str) -> Result<(), JsError> {
         self.client
             .query("INSERT INTO notes (body) VALUES ($1)", &[json!(body)])

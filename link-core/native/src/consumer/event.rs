@@ -1,4 +1,4 @@
-//! A message of a topic, as a row of CONSUME has it.
+//! Parses topic messages from the rows that CONSUME returns.
 
 use kalam_link_core::http::QueryResult;
 use kalam_link_core::message::{ChangeType, RowObject};
@@ -6,36 +6,39 @@ use kalam_link_core::session::QueryError;
 use kalam_link_core::{Field, UserId};
 use serde_json::Value as Json;
 
-/// One change that a topic has kept.
+/// A topic message, which describes a change to one row.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Event {
+    /// The partition that holds the message.
     pub partition: u16,
+    /// The message's position in its partition.
     pub offset: u64,
-    /// Who made the change.
+    /// The user who made the change.
     pub user: UserId,
+    /// The operation that changed the row.
     pub op: ChangeType,
-    /// `namespace.table`.
+    /// The source table, as `namespace.table`.
     pub table: String,
-    /// The primary key; `None` if the table has none.
+    /// The row's primary key, or `None` if the table has none.
     pub key: Option<RowObject>,
-    /// The payload: cells by the names of their columns, and `_seq`.
+    /// The payload: the values by column name, and `_seq`.
     pub row: RowObject,
-    /// Milliseconds since 1970.
+    /// The message's timestamp, in milliseconds since the Unix epoch.
     pub timestamp_ms: u64,
-    /// 1 at first, one more each time that the group gets the message again.
+    /// The delivery attempt. It starts at 1 and increases with each redelivery to the group.
     pub attempt: u32,
     /// Distinguishes the consumer group from dropped groups of the same name. `None` without a group, and from older servers.
     pub incarnation: Option<u64>,
 }
 
 impl Event {
-    /// The rows of the answer to a CONSUME.
+    /// Parses all rows of a CONSUME result. Fails if they are not topic messages.
     pub fn all_of(result: &QueryResult) -> Result<Vec<Self>, QueryError> {
         let rows = result.rows.iter().flatten();
         rows.map(|row| Self::of(&result.schema, row))
             .collect::<Option<_>>()
-            .ok_or_else(|| QueryError::Unreadable("they are no messages of a topic".to_owned()))
+            .ok_or_else(|| QueryError::Unreadable("the rows are not topic messages".to_owned()))
     }
 
     fn of(schema: &[Field], row: &[Json]) -> Option<Self> {

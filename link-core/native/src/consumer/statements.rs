@@ -1,4 +1,4 @@
-//! The statements of a worker, over the socket.
+//! Sends a consumer's CONSUME, ACK, NACK and KEEP statements over the WebSocket.
 
 use std::fmt;
 use std::time::Duration;
@@ -14,23 +14,23 @@ use super::{Consumer, Event, Start};
 use crate::client::Client;
 use crate::error::Error;
 
-/// How long a CONSUME waits. One that nobody wants any more stays with the server for so long.
+/// The long-poll duration of a CONSUME. An abandoned CONSUME stays on the server for this long.
 const WAIT: Duration = Duration::from_secs(20);
 
-/// Messages of one CONSUME; the server takes no higher LIMIT.
+/// The highest LIMIT that the server accepts for CONSUME.
 const LIMIT_MAX: usize = 10_000;
 
-/// Before a statement is sent again.
+/// The delay before a failed statement is retried.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Where a message is.
+/// The partition and offset that identify a message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     pub(super) partition: Partition,
     pub(super) offset: u64,
 }
 
-/// A partition as one incarnation of the group consumes it. Offsets are unique only within this.
+/// A partition as seen by one incarnation of the consumer group. Offsets are unique only within that pair.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Partition {
     index: u16,
@@ -49,7 +49,7 @@ impl Place {
     }
 }
 
-/// The clauses that name it in ACK, NACK and KEEP.
+/// Formats the PARTITION and INCARNATION clauses of ACK, NACK and KEEP.
 impl fmt::Display for Partition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "PARTITION {}", self.index)?;
@@ -58,15 +58,15 @@ impl fmt::Display for Partition {
     }
 }
 
-/// The answer to a CONSUME, when it comes.
+/// The pending result of a CONSUME.
 pub(super) type Asked = oneshot::Receiver<Result<Vec<Event>, Error>>;
 
-/// A group of a topic, as one client reaches it.
+/// A client's handle to one consumer group of a topic.
 #[derive(Clone)]
 pub(super) struct Group(Consumer);
 
 impl Group {
-    /// The name of the topic becomes part of statements, so it must be nothing but a name.
+    /// Validates the topic name, which is interpolated into SQL.
     pub(super) fn new(consumer: Consumer) -> Result<Self, Error> {
         let is_name = |(piece, _): &(Piece, &str)| matches!(piece, Piece::Word | Piece::QuotedName);
         let is_sound = match &Vec::from_iter(pieces(&consumer.topic))[..] {
@@ -85,15 +85,17 @@ impl Group {
         &self.0.client
     }
 
-    /// The next messages, of different users; none if none came for a while. The server cannot be told to end a wait, so that
-    /// is left to a task, which gives back what comes for a receiver that is gone. It ends with the wait, or with the client.
+    /// Fetches the next messages, at most one per user. The result is empty if the long poll times out.
+    ///
+    /// A long poll cannot be cancelled on the server, so it runs in its own task, which nacks the messages if the
+    /// receiver has been dropped. The task exits when the poll completes or the client closes.
     pub(super) fn ask(&self, limit: usize) -> Asked {
         let (sender, receiver) = oneshot::channel();
         let group = self.clone();
         tokio::spawn(async move {
             if let Err(Ok(events)) = sender.send(group.consume(limit).await) {
                 for event in events {
-                    // Otherwise it comes again after a minute.
+                    // If the NACK fails, the lease expires after a minute anyway.
                     let _ = group.give_back(Place::of(&event), 0).await;
                 }
             }
@@ -115,7 +117,7 @@ impl Group {
         }
     }
 
-    /// False if it has to be sent again.
+    /// Acknowledges messages. Returns false if the ACK must be retried.
     pub(super) async fn acknowledge(
         &self,
         partition: Partition,
@@ -126,21 +128,21 @@ impl Group {
         Ok(self.send("ACK", &rest, Duration::ZERO).await?.is_some())
     }
 
-    /// Without an answer the message comes again all the same.
+    /// Nacks a message. A lost NACK is not retried, because the message is redelivered anyway.
     pub(super) async fn give_back(&self, place: Place, delay_seconds: u32) -> Result<(), Error> {
         let Place { partition, offset } = place;
         let rest = format!("{partition} OFFSETS ({offset}) DELAY {delay_seconds}");
         self.send("NACK", &rest, Duration::ZERO).await.map(drop)
     }
 
-    /// False if the server says that this worker has the message no more.
+    /// Extends a message's lease. Returns false if the server reports that this consumer has lost it.
     pub(super) async fn keep(&self, Place { partition, offset }: Place) -> Result<bool, Error> {
         let rest = format!("{partition} OFFSETS ({offset})");
         let kept = self.send("KEEP", &rest, Duration::ZERO).await?;
         Ok(kept.is_none_or(|result| result.row_count > 0))
     }
 
-    /// `None`, after a pause, if it failed in a way that passes.
+    /// Sends a statement. On a transient error, pauses and returns `None`.
     async fn send(
         &self,
         verb: &str,
@@ -156,7 +158,7 @@ impl Group {
         match self.client().request_over_socket(request, wait).await {
             Ok(mut response) => Ok(response.results.pop()),
             Err(error) if passes(&error) => {
-                tracing::debug!(%error, verb, "a statement of a consumer failed");
+                tracing::debug!(%error, verb, "consumer statement failed");
                 tokio::time::sleep(PAUSE).await;
                 Ok(None)
             }

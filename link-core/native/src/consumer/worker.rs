@@ -1,4 +1,5 @@
-//! The loop of a worker: asks for as many messages as handlers may begin, runs those, and tells the server how they ended.
+//! The consumer loop: fetches as many messages as there are free handler slots, runs the handlers, and reports their
+//! outcomes to the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -15,23 +16,23 @@ use super::statements::{Asked, Group, Place};
 use crate::client::Link;
 use crate::error::Error;
 
-/// A third of the time after which the server gives a message to another worker.
+/// The interval between lease extensions, which is a third of the lease.
 const KEEP_INTERVAL: Duration = Duration::from_secs(20);
 
-/// The longest delay after a failed handler; the first is a second.
+/// The maximum redelivery delay after a handler fails. The first delay is one second.
 const DELAY_SECONDS_MAX: u32 = 60;
 
-/// Offsets of one ACK; the server takes no more.
+/// The maximum number of offsets that the server accepts in one ACK.
 const ACK_OFFSETS_MAX: usize = 10_000;
 
-/// How a handler ended.
+/// The outcome of a handler.
 enum Ended {
     Done(Place),
     Failed {
         place: Place,
         attempt: u32,
     },
-    /// Its message has gone to another worker.
+    /// The message was reassigned to another consumer.
     Cancelled,
 }
 
@@ -58,7 +59,7 @@ where
             asking = group.ask(concurrency - handlers.len()).fuse();
         }
         tokio::select! {
-            // In this order: messages of a new connection must not be cancelled for the loss of the one before.
+            // Check the connection first, so that a lost connection does not cancel handlers started on its successor.
             biased;
             changed = link.changed() => {
                 changed.map_err(|_| Error::Closed)?;
@@ -75,7 +76,7 @@ where
                 for event in events.map_err(|_| Error::Closed)?? {
                     let user = event.user.clone();
                     let (place, attempt) = (Place::of(&event), event.attempt);
-                    // It came again because its ACK was lost with a connection, and that is being sent again.
+                    // This redelivery was caused by a lost ACK, which is already being retried.
                     if reports.done.contains(&place) {
                         continue;
                     }
@@ -89,7 +90,7 @@ where
     }
 }
 
-/// Runs a handler, and keeps its message meanwhile.
+/// Runs a handler and keeps extending its message's lease.
 async fn handle<E: Display>(
     group: &Group,
     place: Place,
@@ -109,14 +110,14 @@ async fn handle<E: Display>(
         outcome = handling => Ok(match outcome {
             Ok(()) => Ended::Done(place),
             Err(error) => {
-                tracing::warn!(%error, offset = place.offset, attempt, "a handler failed; its message comes again");
+                tracing::warn!(%error, offset = place.offset, attempt, "handler failed; the message will be redelivered");
                 Ended::Failed { place, attempt }
             }
         }),
     }
 }
 
-/// The handlers that run, by a number of their own.
+/// The running handlers, keyed by a counter.
 #[derive(Default)]
 struct Running {
     handlers: BTreeMap<u64, (UserId, AbortHandle)>,
@@ -124,7 +125,7 @@ struct Running {
 }
 
 impl Running {
-    /// A handler that still runs for the same user has lost its message.
+    /// Registers a handler. An earlier handler for the same user has lost its lease, so it is cancelled.
     fn begin(&mut self, user: UserId, abort: AbortHandle) -> u64 {
         for (_, earlier) in self.handlers.values().filter(|(other, _)| *other == user) {
             earlier.abort();
@@ -143,12 +144,13 @@ impl Running {
     }
 }
 
-/// What the server is still to be told. It gives no further message of those users until then, which bounds all this.
+/// The ACKs and NACKs that are still to be reported. They are bounded, because the server withholds a user's next
+/// message until the previous one is reported.
 struct Reports<'a> {
     group: &'a Group,
-    /// Handled, and not known to be acknowledged.
+    /// Messages that were handled, but whose ACK is not confirmed yet.
     done: BTreeSet<Place>,
-    /// At most one, so that what ends meanwhile shares the next. Gives what it has acknowledged.
+    /// At most one ACK in flight, so that later completions are batched. It yields the messages that it acknowledged.
     acks: FuturesUnordered<BoxFuture<'a, Result<Vec<Place>, Error>>>,
     nacks: FuturesUnordered<BoxFuture<'a, Result<(), Error>>>,
 }
@@ -177,7 +179,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Waits until one more statement has ended, for ever if there is nothing to tell. Dropping the future loses nothing.
+    /// Waits for the next ACK or NACK to complete, or forever if there is none. This method is cancel safe.
     async fn next(&mut self) -> Result<(), Error> {
         if self.acks.is_empty() && !self.done.is_empty() {
             let places = Vec::from_iter(self.done.iter().copied());
@@ -195,7 +197,7 @@ impl<'a> Reports<'a> {
         }
     }
 
-    /// Tries once more. What does not arrive comes again.
+    /// Makes a final attempt to report everything. Unreported messages will be redelivered.
     async fn finish(mut self) -> Result<(), Error> {
         self.acks.clear();
         acknowledge(self.group, Vec::from_iter(self.done)).await?;
@@ -206,7 +208,8 @@ impl<'a> Reports<'a> {
     }
 }
 
-/// Takes places in order. Gives those before the first statement without an answer.
+/// Acknowledges sorted messages, one statement per partition. Returns those that were confirmed before the first
+/// failure.
 async fn acknowledge(group: &Group, mut places: Vec<Place>) -> Result<Vec<Place>, Error> {
     let mut told = 0;
     while let Some(&Place { partition, .. }) = places.get(told) {

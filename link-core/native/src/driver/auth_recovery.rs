@@ -6,11 +6,12 @@ use std::time::Duration;
 use kalam_link_core::session::BackoffOptions;
 use tokio::time::Instant;
 
+/// The backoff state for retrying rejected credentials.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
-    /// Attempts since the socket was last ready.
+    /// The number of attempts since the connection was last ready.
     attempts: u32,
-    /// When the next attempt is due.
+    /// The time of the next attempt.
     pub retry_at: Option<Instant>,
 }
 

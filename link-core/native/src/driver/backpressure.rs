@@ -1,8 +1,8 @@
-//! The driver's end of a subscription: holds back its source while the reader is behind.
+//! Applies backpressure to a subscription whose reader has fallen behind.
 //!
-//! Batches are asked for, so that not asking is enough. Changes are not: when too many wait, the subscription ends on
-//! the server and begins again from its last seq once they are read, so that each row that changed meanwhile comes
-//! once.
+//! Snapshot batches are pulled, so it is enough to stop requesting them. Changes are pushed, so when too many are
+//! buffered, the driver unsubscribes. Once they have been read, it resumes from the last sequence number, and each row
+//! that changed in the meantime arrives once.
 
 use kalam_link_core::ids::SeqId;
 use kalam_link_core::session::{Input, Subscribe, SubscriptionEvent};
@@ -10,37 +10,38 @@ use kalam_link_core::session::{Input, Subscribe, SubscriptionEvent};
 use crate::error::Error;
 use crate::subscription::MailboxWriter;
 
+/// The driver's end of a subscription, which fills the mailbox and tracks the resume point.
 pub(super) struct Feed {
     mailbox: MailboxWriter,
     request: Subscribe,
     rows_max: usize,
     source: Source,
     stage: Stage,
-    /// Everything up to here is in the mailbox or was read.
+    /// The resume point: everything up to here is in the mailbox or has been read.
     seq: Option<SeqId>,
-    /// Whether the server can go on after it.
+    /// Whether the server can resume from `seq`.
     resume: Resume,
 }
 
-/// Whether more may come.
+/// The flow control state of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Open,
-    /// No batches.
+    /// No more batches are requested.
     Paused,
-    /// Nothing: not subscribed.
+    /// The subscription is cancelled on the server.
     Stopped,
 }
 
-/// Whether a subscription that was stopped goes on where it was.
+/// Whether a stopped subscription can be resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Resume {
     FromSeq,
-    /// A window, or a server whose changes have no seq: everything is loaded again.
+    /// It must be reloaded, because it has a LIMIT or the server sends no sequence numbers.
     Never,
 }
 
-/// How far the subscription is.
+/// Whether a subscription is loading its snapshot or receiving changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Loading,
@@ -61,7 +62,7 @@ impl Feed {
         }
     }
 
-    /// Passes an event on. Returned is what the session is to be told.
+    /// Delivers an event to the reader. Returns the session input that applies backpressure, if it is needed.
     pub fn take(&mut self, event: SubscriptionEvent) -> Option<Input> {
         self.follow(&event);
         let rows = self.mailbox.push(event);
@@ -75,7 +76,7 @@ impl Feed {
         None
     }
 
-    /// The reader has caught up.
+    /// Returns the session input that continues the subscription after the reader has caught up.
     pub fn drained(&mut self) -> Option<Input> {
         let id = self.request.id.clone();
         match std::mem::replace(&mut self.source, Source::Open) {
@@ -98,7 +99,7 @@ impl Feed {
     }
 
     fn hold(&mut self, source: Source, input: Input) -> Option<Input> {
-        // The reader may have emptied the mailbox since.
+        // The reader may have drained the mailbox in the meantime.
         if !self.mailbox.await_level(self.rows_max / 4) {
             return None;
         }
@@ -114,7 +115,7 @@ impl Feed {
                     Some(_) => Resume::Never,
                 };
                 self.stage = Stage::Loading;
-                // Of a load without rows.
+                // A load without rows is complete with its acknowledgement.
                 if !ack.batch_control.has_more {
                     self.seq = self.seq.max(ack.batch_control.last_seq_id);
                 }

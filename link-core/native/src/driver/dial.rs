@@ -1,4 +1,4 @@
-//! Opens sockets.
+//! Opens WebSocket connections.
 
 use std::sync::Arc;
 
@@ -16,18 +16,18 @@ use tokio_tungstenite::{
 
 use super::socket::MESSAGE_BYTES_MAX;
 
-// The library's own are 128 KB each, for every connection.
+// tungstenite's default is 128 KB per buffer and connection.
 const BUFFER_BYTES: usize = 16 * 1024;
 
-/// Boxed, since it is large and moves about.
+/// An open WebSocket. It is boxed because it is large and often moved.
 pub(super) type Stream = Box<WebSocketStream<MaybeTlsStream<TcpStream>>>;
 
 pub(super) type Dialled = Result<Stream, DialFailure>;
 
-/// Why a socket is not open.
+/// The reason why a WebSocket could not be opened.
 #[derive(Debug)]
 pub(super) struct DialFailure {
-    /// Of an answer that was no upgrade.
+    /// The HTTP status, if the server responded without upgrading.
     pub status: Option<u16>,
     pub message: String,
 }
@@ -55,7 +55,7 @@ async fn open(dial: Dial, tls: Arc<ClientConfig>) -> Result<Stream, SocketError>
         .max_message_size(Some(MESSAGE_BYTES_MAX))
         .max_frame_size(Some(MESSAGE_BYTES_MAX));
     let connector = Connector::Rustls(tls);
-    // True: TCP_NODELAY.
+    // `true` sets TCP_NODELAY.
     let (stream, _) =
         connect_async_tls_with_config(request, Some(config), true, Some(connector)).await?;
     Ok(Box::new(stream))

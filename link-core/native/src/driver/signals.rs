@@ -1,4 +1,4 @@
-//! What handles say without waiting, also while they are dropped.
+//! Non-blocking notifications from client handles to the driver. Unlike commands, they can be sent from `Drop`.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,20 +6,21 @@ use kalam_link_core::ids::SubscriptionId;
 use kalam_link_core::session::{NetworkHint, QueryId};
 use tokio::sync::Notify;
 
-/// One thing to know. What changes nothing is not kept twice, so that there are not many more than handles.
+/// A notification for the driver. Duplicates are dropped, so the queue is roughly bounded by the number of handles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
-    /// Nobody reads it any more.
+    /// The subscription's handle was dropped.
     SubscriptionOver(SubscriptionId),
-    /// Nobody waits for its answer any more.
+    /// The query's caller has stopped waiting.
     QueryOver(QueryId),
-    /// Its reader has caught up as far as the driver asked.
+    /// The subscription's mailbox has drained to the level that the driver requested.
     Drained(SubscriptionId),
     Network(NetworkHint),
     Break,
     Close,
 }
 
+/// The queue of pending signals.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     waiting: Mutex<Vec<Signal>>,
@@ -41,7 +42,7 @@ impl Signals {
         self.notify.notify_one();
     }
 
-    /// Returns when there may be some.
+    /// Waits until signals may be pending.
     pub async fn wait(&self) {
         self.notify.notified().await;
     }

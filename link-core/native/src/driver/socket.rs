@@ -1,4 +1,4 @@
-//! An open socket: frames in, frames out, both at once.
+//! An open WebSocket that sends and receives frames concurrently.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -16,28 +16,30 @@ use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
 use super::dial::Stream;
 
-/// Largest message that is taken, also after it is inflated.
+/// The maximum size of a received message, both before and after decompression.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-// How long a goodbye may take.
+// The timeout of the closing handshake.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// An open WebSocket and its send queue.
 pub(super) struct Socket {
     pub connection: ConnectionId,
     stream: Stream,
-    /// Not yet with the stream. Bounded by what the session has open, since the driver stops taking commands.
+    /// Messages that are not written to the stream yet. The driver bounds this queue by taking no commands while it is
+    /// full.
     outbox: VecDeque<Message>,
     written: Written,
 }
 
-/// Whether the stream holds bytes that the peer may not have.
+/// Whether the stream has unflushed data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Written {
     Flushed,
     Buffered,
 }
 
-/// What came in.
+/// A received frame, or the end of the connection.
 #[derive(Debug)]
 pub(super) enum Received {
     Frame(Frame),
@@ -54,12 +56,12 @@ impl Socket {
         }
     }
 
-    /// Messages that are not sent.
+    /// Returns the number of queued messages.
     pub fn waiting(&self) -> usize {
         self.outbox.len()
     }
 
-    /// Sent while [`receive`](Self::receive) is awaited.
+    /// Queues a frame. It is sent while [`receive`](Self::receive) is awaited.
     pub fn send(&mut self, frame: Frame) {
         self.outbox.push_back(match frame {
             Frame::Text(text) => Message::text(text),
@@ -67,12 +69,12 @@ impl Socket {
         });
     }
 
-    /// Sends what waits, and returns what comes. Can be given up and called again at any time.
+    /// Sends the queued messages and returns the next received frame. This method is cancel safe.
     pub async fn receive(&mut self) -> Received {
         poll_fn(|context| self.poll_receive(context)).await
     }
 
-    /// Ends the connection politely, with what waits sent before.
+    /// Sends the queued messages and performs the closing handshake.
     pub async fn close(mut self, why: Option<(u16, &'static str)>) {
         let frame = why.map(|(code, reason)| CloseFrame {
             code: code.into(),
@@ -84,7 +86,7 @@ impl Socket {
             while self.stream.next().await.is_some_and(|item| item.is_ok()) {}
             Ok::<(), SocketError>(())
         };
-        // The connection is given up in any case.
+        // The connection is dropped whether or not the handshake succeeds.
         let _ = timeout(CLOSE_TIMEOUT, goodbye).await;
     }
 
@@ -104,13 +106,13 @@ impl Socket {
                         reason: frame.map_or_else(String::new, |frame| frame.reason.to_string()),
                     });
                 }
-                // The library answers pings.
+                // tungstenite replies to pings itself.
                 Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {}
                 Some(Err(error)) => return Poll::Ready(broken(&error)),
                 None => {
                     return Poll::Ready(Received::Closed {
                         code: None,
-                        reason: "the server ended the connection".to_owned(),
+                        reason: "the server closed the connection".to_owned(),
                     });
                 }
             }
@@ -153,11 +155,11 @@ fn binary(bytes: Vec<u8>) -> Received {
         Ok(_) if inflated.len() <= MESSAGE_BYTES_MAX => Received::Frame(Frame::Binary(inflated)),
         Ok(_) => Received::Closed {
             code: None,
-            reason: format!("a message inflates to more than {MESSAGE_BYTES_MAX} bytes"),
+            reason: format!("a decompressed message exceeds {MESSAGE_BYTES_MAX} bytes"),
         },
         Err(error) => Received::Closed {
             code: None,
-            reason: format!("a message cannot be inflated: {error}"),
+            reason: format!("cannot decompress a message: {error}"),
         },
     }
 }

@@ -1,4 +1,4 @@
-//! Where tokens come from, when they are renewed, and what is said if there are none.
+//! Tests for obtaining and renewing tokens, and for authentication errors.
 
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +21,7 @@ fn signing_in(server: &Server) -> Client {
         .unwrap()
 }
 
-/// Takes the login and answers it.
+/// Receives a login request and accepts it.
 async fn log_in(server: &mut Server, access: &str) {
     let request = server.request().await;
     assert_eq!(request.path, "/v1/api/auth/login");
@@ -29,7 +29,7 @@ async fn log_in(server: &mut Server, access: &str) {
     request.sign_in(access, &format!("{access}-refresh"));
 }
 
-/// Takes the use of a refresh token and answers it.
+/// Receives a refresh request and accepts it.
 async fn refresh(server: &mut Server, used: &str, access: &str) {
     let request = server.request().await;
     assert_eq!(request.path, "/v1/api/auth/refresh");
@@ -77,7 +77,7 @@ async fn a_token_that_has_ended_is_renewed_and_the_statement_sent_again() {
         answer_sql(&mut server, "second").await;
     });
     answer.unwrap();
-    // Once: the next refusal is the answer.
+    // The client retries only once, and returns the second rejection.
     let (answer, ()) = join!(client.query("SELECT 1", &[]), async {
         refuse_sql(&mut server, "second").await;
         refresh(&mut server, "second", "third").await;
@@ -114,7 +114,7 @@ async fn a_wrong_password_is_said_to_be_one() {
     let error = answer.unwrap_err();
     assert_eq!(error.code(), Some("unauthorized"));
     assert!(matches!(error, Error::SignIn { status: 401, .. }));
-    // Over the socket too, whatever uses it.
+    // Every use of the WebSocket reports it too.
     let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
         let request = server.request().await;
         request.refuse_sign_in(401, "unauthorized");
@@ -185,7 +185,7 @@ async fn a_socket_needs_credentials() {
     assert!(matches!(connected, Err(Error::NoCredentials)));
 }
 
-/// A provider that counts: `1`, `2`, …; and why it was asked.
+/// Returns a provider whose tokens are `1`, `2`, …, and the reasons for which it was called.
 fn counting() -> (Auth, Arc<Mutex<Vec<CredentialsReason>>>) {
     let reasons = Arc::new(Mutex::new(Vec::new()));
     let asked = Arc::clone(&reasons);
@@ -211,14 +211,14 @@ async fn a_provider_is_asked_before_each_connection_and_after_each_refusal() {
         peer
     });
     let client = client.unwrap();
-    // About to end: renewed on the same socket.
+    // An expiring token is renewed on the same socket.
     let expiring = json!({"type": "auth_expiring", "expires_at": "2026-01-31T10:00:00Z"});
     peer.send(&expiring).await;
     assert_eq!(peer.authenticate().await, "3");
     drop(peer);
     let mut peer = server.socket().await;
     assert_eq!(peer.authenticate().await, "4");
-    // HTTP takes what is there.
+    // HTTP uses the cached token.
     let (answer, ()) = join!(client.query("SELECT 1", &[]), answer_sql(&mut server, "4"));
     answer.unwrap();
     assert_eq!(
@@ -259,10 +259,7 @@ async fn a_provider_says_whether_to_ask_it_again() {
     drop(peer);
     assert_eq!(crate::told(&mut subscription).await, "offline");
     let words = crate::told_times(&mut subscription, 2).await;
-    assert_eq!(
-        words,
-        ["error: the provider of credentials failed: gone", "end"]
-    );
+    assert_eq!(words, ["error: the token provider failed: gone", "end"]);
 }
 
 #[tokio::test]
@@ -270,7 +267,7 @@ async fn a_live_query_resumes_once_the_provider_has_a_valid_token() {
     let mut server = Server::start().await;
     let client = builder(&server).auth(counting().0).build().unwrap();
     let mut live = client.live("SELECT * FROM t", &[]).await.unwrap();
-    // Two rounds of two rejections each, which the reader is told once.
+    // Two rounds of two rejections each are reported to the reader only once.
     for _ in 0..4 {
         let mut peer = server.socket().await;
         peer.token().await;

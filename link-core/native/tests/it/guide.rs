@@ -1,4 +1,4 @@
-//! The examples of `docs/sdk/sdk.md`: each stands here word for word, and works.
+//! Runs the examples of `docs/sdk/sdk.md`, and checks that each one appears here verbatim.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use kalam_link::{
 
 use crate::mock_server::{Arrival, Exchange, Peer, Server, ack, batch, insert, row, success};
 
-/// A server that is content with everything. A subscription gets a row, a change, and is killed.
+/// Starts a server that accepts everything. A subscription receives a row and a change, and is then killed.
 async fn start() -> String {
     let mut server = Server::start().await;
     let url = server.url.clone();
@@ -183,7 +183,7 @@ async fn credentials_and_the_link() -> Result<(), Error> {
     answer.map(drop)
 }
 
-/// The tests of the server run consumers against real topics. This server answers with rows that are no messages.
+/// The server's tests run consumers against real topics. This mock returns rows that are not topic messages.
 #[tokio::test]
 async fn consuming() -> Result<(), Error> {
     let client = Client::connect(start().await, Auth::jwt("token")).await?;
@@ -216,7 +216,7 @@ async fn settings() -> Result<(), Error> {
     Ok(())
 }
 
-/// Without what formatting changes.
+/// Removes the differences that formatting causes.
 fn essence(code: &str) -> String {
     let code: String = code.split_whitespace().collect();
     code.replace(",)", ")")
@@ -230,7 +230,7 @@ fn every_example_of_the_guide_is_one_of_these() {
     for block in guide.split("```rust\n").skip(1) {
         let (example, _) = block.split_once("```").expect("a block ends");
         examples += 1;
-        // What an application imports stands at the head of its file.
+        // The guide's imports are at the top of this file instead.
         if !example.starts_with("use ") {
             assert!(here.contains(&essence(example)), "{example}");
         }

@@ -1,4 +1,4 @@
-//! Statements over HTTP: what is sent, and what becomes of every kind of answer.
+//! Tests for statements over HTTP: the request, and the handling of each kind of response.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ async fn a_request_says_everything_that_can_be_said() {
     };
     let (answer, ()) = join!(client.request(request, Transport::Http), async {
         let request = server.request().await;
-        // Nobody is signed in.
+        // The client has no credentials.
         assert_eq!(request.authorization, "");
         assert_eq!(
             request.body,

@@ -1,4 +1,4 @@
-//! Live queries as rows.
+//! Tests for the `Live` stream.
 
 use futures::StreamExt as _;
 use kalam_link::{Live, LiveSnapshot, LiveStatus, json};
@@ -24,10 +24,10 @@ fn shown(snapshot: &LiveSnapshot) -> Vec<String> {
         .collect()
 }
 
-/// Snapshots until one has these rows: how many changes one holds depends on how fast they are read.
+/// Reads snapshots until one has the expected rows. The number of changes per snapshot depends on timing.
 async fn wait_for(live: &mut Live, expected: &[&str]) -> LiveSnapshot {
     loop {
-        let snapshot = live.next().await.expect("it goes on").unwrap();
+        let snapshot = live.next().await.expect("the stream continues").unwrap();
         if shown(&snapshot) == expected {
             return snapshot;
         }
@@ -126,7 +126,7 @@ async fn nothing_is_shown_of_a_load_that_never_ends() {
     peer.send(&batch(&id, &[row(1, "a", 1)], Some(1), true))
         .await;
     assert_eq!(peer.receive().await["type"], "next_batch");
-    // The end of the client is the first item.
+    // The first item is the error from closing the client.
     let ((), code) = tokio::join!(client.close(), peer.gone());
     assert_eq!(code, Some(1000));
     assert!(matches!(

@@ -1,6 +1,6 @@
-//! The client against a server in the same process. Each test plays the server's part, message by message, so that
-//! nothing depends on time.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+//! Tests the client against an in-process mock server. Each test scripts the server message by message, so nothing
+//! depends on timing.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod credentials;
 mod guide;
@@ -22,7 +22,7 @@ use kalam_link::{
 use futures::StreamExt as _;
 use mock_server::Server;
 
-/// Tries again without a pause, so that no test waits.
+/// Reconnects without a delay, so that no test waits.
 const AT_ONCE: BackoffOptions = BackoffOptions {
     delay_first_ms: 0,
     delay_max_ms: 0,
@@ -39,7 +39,7 @@ fn client(server: &Server) -> Client {
     builder(server).build().unwrap()
 }
 
-/// What a subscription was told next, in short.
+/// Returns a summary of the subscription's next item.
 async fn told(subscription: &mut Subscription) -> String {
     match subscription.next().await {
         None => "end".to_owned(),
@@ -71,15 +71,15 @@ async fn told_times(subscription: &mut Subscription, times: usize) -> Vec<String
     all
 }
 
-/// Rows as a reader of events has them, by `id`.
+/// The rows that a reader builds from events, keyed by `id`.
 #[derive(Default)]
 struct Copy(LiveRows);
 
 impl Copy {
-    /// Takes events until one is `last`, in short.
+    /// Applies events until one has the summary `last`.
     async fn read_until(&mut self, subscription: &mut Subscription, last: &str) {
         loop {
-            let event: Result<_, Error> = subscription.next().await.expect("it goes on");
+            let event: Result<_, Error> = subscription.next().await.expect("the stream continues");
             let event = event.unwrap();
             let word = in_short(&event);
             self.0.apply(event, kalam_link::core::time::Millis(0));

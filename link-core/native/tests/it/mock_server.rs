@@ -1,4 +1,4 @@
-//! A server without behaviour: whatever arrives is handed to the test, which answers.
+//! A mock server that hands every request and socket to the test, which scripts the responses.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -17,6 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+/// A mock server on a free loopback port.
 pub struct Server {
     pub url: String,
     requests: mpsc::UnboundedReceiver<Exchange>,
@@ -25,7 +26,7 @@ pub struct Server {
     task: JoinHandle<()>,
 }
 
-/// An HTTP request that waits for its answer.
+/// An HTTP request that is waiting for the test's response.
 #[derive(Debug)]
 pub struct Exchange {
     pub path: String,
@@ -35,20 +36,21 @@ pub struct Exchange {
     reply: oneshot::Sender<Response>,
 }
 
-/// The server's end of a socket. Dropping it cuts the connection.
+/// The server's end of a WebSocket. Dropping it breaks the connection.
 pub struct Peer {
     socket: WebSocket,
-    /// Of the upgrade.
+    /// The `Authorization` header of the upgrade request.
     pub authorization: String,
     pub query: String,
 }
 
-/// Whichever comes first.
+/// An incoming HTTP request or WebSocket.
 pub enum Arrival {
     Request(Exchange),
     Socket(Box<Peer>),
 }
 
+/// The channels from the HTTP handlers to the test.
 #[derive(Clone)]
 struct Doors {
     requests: mpsc::UnboundedSender<Exchange>,
@@ -82,7 +84,7 @@ impl Server {
         }
     }
 
-    /// The next HTTP request.
+    /// Waits for the next HTTP request.
     pub async fn request(&mut self) -> Exchange {
         self.requests.recv().await.expect("the server runs")
     }
@@ -94,24 +96,24 @@ impl Server {
         }
     }
 
-    /// Whether there was no HTTP request that the test has not seen.
+    /// Returns whether the test has seen every HTTP request.
     pub fn is_idle(&mut self) -> bool {
         self.requests.try_recv().is_err()
     }
 
-    /// The next socket, before authentication.
+    /// Waits for the next WebSocket, without authenticating it.
     pub async fn socket(&mut self) -> Peer {
         self.sockets.recv().await.expect("the server runs")
     }
 
-    /// The next socket, whose token is accepted whatever it is.
+    /// Waits for the next WebSocket and accepts its token.
     pub async fn ready(&mut self) -> Peer {
         let mut peer = self.socket().await;
         peer.authenticate().await;
         peer
     }
 
-    /// The next upgrade fails.
+    /// Fails the next upgrade request with `status`.
     pub fn refuse_upgrade(&self, status: u16) {
         let status = StatusCode::from_u16(status).unwrap();
         self.refusals.lock().unwrap().push_back(status);
@@ -177,17 +179,17 @@ impl Exchange {
         let _ = self.reply.send((status, body.to_owned()).into_response());
     }
 
-    /// An answer of `/v1/api/sql` with these results.
+    /// Responds to `/v1/api/sql` with these results.
     pub fn succeed(self, results: &Json) {
         self.reply(200, &success(results));
     }
 
-    /// An answer of `/v1/api/sql` with an error.
+    /// Responds to `/v1/api/sql` with an error.
     pub fn fail(self, status: u16, code: &str) {
         self.reply(status, &failure(code));
     }
 
-    /// An answer of `/v1/api/auth/login` or `refresh`.
+    /// Responds to a login or refresh request with these tokens.
     pub fn sign_in(self, access: &str, refresh: &str) {
         let time = "2026-01-31T10:00:00Z";
         self.reply(
@@ -205,12 +207,12 @@ impl Exchange {
         self.reply(status, &json!({"error": word, "message": "no"}));
     }
 
-    /// An answer in pieces. Without an end, the connection breaks after the last one.
+    /// Responds in chunks. Unless `whole` is set, the connection breaks after the last chunk.
     pub fn stream(self, content_type: &'static str, pieces: &[&str], whole: bool) {
         let cut = (!whole).then(|| Err(std::io::Error::other("cut")));
         let pieces: Vec<_> = pieces.iter().map(|piece| Ok((*piece).to_owned())).collect();
         let pieces = futures::stream::iter(pieces.into_iter().chain(cut));
-        // Each piece leaves before the next one is there: else the cut takes those before it along.
+        // Let each chunk be sent before the next is ready. Otherwise the failure would discard the buffered chunks.
         let pieces = pieces.then(async |piece| {
             tokio::task::yield_now().await;
             piece
@@ -220,7 +222,7 @@ impl Exchange {
         let _ = self.reply.send((headers, body).into_response());
     }
 
-    /// The connection breaks in the middle of the answer.
+    /// Breaks the connection in the middle of the response.
     pub fn break_off(self) {
         let broken =
             futures::stream::once(async { Err::<String, _>(std::io::Error::other("cut")) });
@@ -229,12 +231,12 @@ impl Exchange {
 }
 
 impl Peer {
-    /// The next message from the client.
+    /// Receives the client's next message.
     pub async fn receive(&mut self) -> Json {
         self.next().await.expect("the client is there")
     }
 
-    /// The next message from the client, until it has gone.
+    /// Receives the client's next message, or `None` once it has disconnected.
     pub async fn next(&mut self) -> Option<Json> {
         loop {
             match self.socket.recv().await? {
@@ -259,14 +261,14 @@ impl Peer {
         self.socket.send(frame).await.unwrap();
     }
 
-    /// Takes `authenticate`, returns its token, and accepts it.
+    /// Receives `authenticate`, accepts it and returns its token.
     pub async fn authenticate(&mut self) -> String {
         let token = self.token().await;
         self.accept().await;
         token
     }
 
-    /// The token of `authenticate`.
+    /// Receives `authenticate` and returns its token.
     pub async fn token(&mut self) -> String {
         let message = self.receive().await;
         assert_eq!(message["type"], "authenticate");
@@ -291,7 +293,7 @@ impl Peer {
             .await;
     }
 
-    /// Takes `subscribe`: its id on the wire, and the whole of it.
+    /// Receives `subscribe`, and returns its wire id and the whole subscription.
     pub async fn subscribe(&mut self) -> (String, Json) {
         let mut message = self.receive().await;
         assert_eq!(message["type"], "subscribe", "{message}");
@@ -299,7 +301,7 @@ impl Peer {
         (text(&subscription["id"]), subscription)
     }
 
-    /// Takes `subscribe` and answers it with a load of one batch.
+    /// Receives `subscribe` and responds with a snapshot of one batch.
     pub async fn serve(&mut self, rows: &[Json], seq: u64) -> String {
         let (id, _) = self.subscribe().await;
         self.send(&ack(&id)).await;
@@ -313,7 +315,7 @@ impl Peer {
         self.send_frame(frame).await;
     }
 
-    /// Waits until the client has gone. The code of its goodbye, if it said one.
+    /// Waits for the client to disconnect. Returns its close code, if it sent one.
     pub async fn gone(mut self) -> Option<u16> {
         let mut code = None;
         while let Some(Ok(frame)) = self.socket.recv().await {
@@ -325,7 +327,7 @@ impl Peer {
     }
 }
 
-/// A port at which nobody listens, for as long as it is held.
+/// A reserved port on which nothing listens.
 pub struct ClosedPort {
     pub url: String,
     _socket: tokio::net::TcpSocket,
@@ -363,7 +365,7 @@ pub fn ack(id: &str) -> Json {
         "key": [{"name": "id", "data_type": "BigInt"}]})
 }
 
-/// Of a query with LIMIT.
+/// Returns the acknowledgement of a query with LIMIT.
 pub fn window_ack(id: &str) -> Json {
     let mut ack = ack(id);
     ack["limit"] = json!(2);

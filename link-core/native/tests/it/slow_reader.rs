@@ -1,4 +1,4 @@
-//! A reader that is slower than the server: nothing is lost, and not more waits than was allowed.
+//! Tests that a slow reader loses nothing and that its buffer stays within the limit.
 
 use kalam_link::{Client, SubscribeOptions, Subscription, json};
 
@@ -14,7 +14,8 @@ async fn subscribed(server: &Server) -> (Client, Subscription) {
     (client, subscription)
 }
 
-/// Takes what the client says before a query that it is made to send: what it has not said by then, it does not say.
+/// Returns the messages that the client sends before a marker query. Anything that it was going to send comes before
+/// the marker.
 async fn said_until_query(client: &Client, peer: &mut Peer) -> Vec<String> {
     let mut said = Vec::new();
     let (answer, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
@@ -45,11 +46,11 @@ async fn a_load_goes_on_only_when_the_reader_has_caught_up() {
     peer.send(&ack(&id)).await;
     let rows = [row(1, "a", 1), row(2, "b", 2)];
     peer.send(&batch(&id, &rows, Some(2), true)).await;
-    // Asked for as the first one was taken, before anybody could be behind.
+    // This batch was requested when the first one arrived, before the reader was behind.
     assert_eq!(peer.receive().await["type"], "next_batch");
     peer.send(&batch(&id, &[row(3, "c", 3)], Some(3), true))
         .await;
-    // The answer to the first query comes after the batch: by the second the client has taken the batch.
+    // The first marker's response follows the batch, so the client has processed the batch by the second marker.
     said_until_query(&client, &mut peer).await;
     assert_eq!(said_until_query(&client, &mut peer).await, [""; 0]);
     let words = told_times(&mut subscription, 3).await;
@@ -78,7 +79,7 @@ async fn changes_that_nobody_reads_stop_and_are_caught_up_with() {
         message,
         json!({"type": "unsubscribe", "subscription_id": id})
     );
-    // Sent before the server knew.
+    // This change was in flight when the client unsubscribed.
     peer.send(&insert(&id, 15, "lost", 15)).await;
     copy.read_until(&mut subscription, "change 14").await;
     let (again, request) = peer.subscribe().await;

@@ -1,4 +1,4 @@
-//! The one socket: queries over it, how it is found, lost and found again, and how it ends.
+//! Tests for the WebSocket: queries, connecting, reconnecting and closing.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn result(id: &Json, mut response: Json) -> Json {
     response
 }
 
-/// Takes a query: its id on the wire.
+/// Receives a query and returns its wire id.
 async fn query(peer: &mut Peer, sql: &str) -> Json {
     let query = peer.receive().await;
     assert_eq!(
@@ -116,7 +116,7 @@ async fn an_answer_that_nobody_waits_for_is_taken_for_no_other_query() {
         let id = query(&mut peer, "SELECT 1").await;
         (peer, id)
     };
-    // Dropped when it was asked.
+    // The query's future is dropped once the server has received it.
     let (mut peer, late) = tokio::select! {
         answer = client.query_over_socket("SELECT 1", &[]) => panic!("{answer:?}"),
         asked = asked => asked,
@@ -269,7 +269,7 @@ async fn closing_says_goodbye_and_ends_everything() {
     assert!(matches!(&*client.link().borrow(), Link::Offline));
     let answer = client.query_over_socket("SELECT 1", &[]).await;
     assert!(matches!(answer, Err(Error::Closed)), "{answer:?}");
-    // Twice does no harm.
+    // Closing is idempotent.
     client.close().await;
 }
 
@@ -282,7 +282,7 @@ async fn closing_ends_queries_that_wait() {
         .build()
         .unwrap();
     let (answer, ()) = join!(client.query_over_socket("SELECT 1", &[]), async {
-        // The query is on its way before the client closes.
+        // Submit the query before the client closes.
         let mut link = client.link();
         link.wait_for(|link| matches!(link, Link::Waiting { .. }))
             .await

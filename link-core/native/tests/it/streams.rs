@@ -1,4 +1,4 @@
-//! Answers that come in pieces: whole, refused, and cut on the way.
+//! Tests for streamed results that are complete, rejected or truncated.
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use kalam_link::{Error, SqlRequest, StreamFormat, json};

@@ -1,4 +1,4 @@
-//! Live queries as streams of events: loads, changes, reconnects, and how they end.
+//! Tests for the `Subscription` stream: snapshots, changes, reconnects and errors.
 
 use kalam_link::{SeqId, SubscribeOptions, json};
 
@@ -65,7 +65,7 @@ async fn all_subscriptions_share_one_socket() {
     peer.send(&ack(&first)).await;
     assert_eq!(told_times(&mut two, 3).await, ["fresh", "batch 0", "live"]);
     assert_eq!(told(&mut one).await, "fresh");
-    // One that nobody reads ends; the other goes on.
+    // Dropping one subscription does not affect the other.
     one.close();
     assert_eq!(
         peer.receive().await,
@@ -108,7 +108,7 @@ async fn i6_after_a_reconnect_each_change_comes_once() {
     peer.send(&delete(&id, 1, 8)).await;
     peer.send(&batch(&id, &[row(2, "B", 9)], Some(9), false))
         .await;
-    // A duplicate, then something new.
+    // A duplicate, followed by a new change.
     peer.send(&insert(&id, 2, "wrong", 9)).await;
     peer.send(&insert(&id, 4, "d", 10)).await;
     let words = told_times(&mut subscription, 2).await;
@@ -167,7 +167,7 @@ async fn a_resync_is_followed_by_a_fresh_load() {
     peer.send(&ack(&id)).await;
     peer.send(&batch(&id, &[row(2, "b", 5)], Some(5), false))
         .await;
-    // The rows before the one that was asked for are the application's.
+    // The application already has the rows before `from`.
     let words = told_times(&mut subscription, 3).await;
     assert_eq!(words, ["resumed", "batch 1", "live"]);
     let words = told_times(&mut subscription, 4).await;
@@ -195,7 +195,7 @@ async fn an_error_of_the_server_is_the_last_item() {
         ["error: NOT_FOUND: table not found: `t`", "end", "end"]
     );
     drop(peer);
-    // It is over: the next connection does not bring it back.
+    // A failed subscription is not restored on the next connection.
     let mut peer = server.ready().await;
     let (answer, ()) = tokio::join!(client.query_over_socket("SELECT 1", &[]), async {
         let next = peer.receive().await;
@@ -216,6 +216,6 @@ async fn a_subscription_keeps_its_client_alive() {
     peer.serve(&[], 1).await;
     assert_eq!(told_times(&mut subscription, 3).await.len(), 3);
     drop(subscription);
-    // Whether the client still says so depends on how fast it is gone; that it goes does not.
+    // The client may or may not unsubscribe first, depending on timing, but it always disconnects.
     assert_eq!(peer.gone().await, Some(1000));
 }

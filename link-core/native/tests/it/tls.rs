@@ -1,6 +1,6 @@
-//! Encrypted connections: one configuration counts for HTTP and for the socket.
+//! Tests that one TLS configuration applies to both HTTP and the WebSocket.
 //!
-//! The certificate is of `127.0.0.1`, which no system has to look up, made by
+//! The certificate is for `127.0.0.1`, which needs no DNS lookup. It was created with
 //! `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 36500 -subj /CN=127.0.0.1
 //! -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE`.
 
@@ -24,7 +24,7 @@ fn certificate() -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(pem).expect("it is PEM")
 }
 
-/// Serves one connection in a thread: the URL, and what the server made of it.
+/// Serves one connection on a thread. Returns the URL and a handle to the result of `act`.
 fn serve<T: Send + 'static>(
     act: impl FnOnce(Encrypted) -> T + Send + 'static,
 ) -> (String, JoinHandle<T>) {
@@ -60,7 +60,7 @@ fn trusting(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> 
         .with_no_client_auth()
 }
 
-/// Reads a request to the end of its JSON body and answers it.
+/// Reads a request up to the end of its JSON body, and responds to it.
 fn answer_sql(mut stream: Encrypted) -> String {
     let mut request = Vec::new();
     while !request.ends_with(b"}") {
@@ -105,12 +105,12 @@ async fn statements_are_encrypted() {
 async fn sockets_are_encrypted() {
     let (url, server) = serve(|stream| {
         let mut socket = tungstenite::accept(stream).expect("it is an upgrade");
-        let hello = socket.read().expect("the client says who it is");
+        let hello = socket.read().expect("the client authenticates");
         let accepted = json!({"type": "auth_success", "user_id": "alice", "user": "alice",
             "role": "user", "protocol": {}});
         let frame = Message::text(accepted.to_string());
         socket.send(frame).expect("the client listens");
-        // The goodbye.
+        // Read the close frame.
         while socket.read().is_ok() {}
         hello.into_text().expect("it is text").to_string()
     });

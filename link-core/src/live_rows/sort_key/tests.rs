@@ -7,7 +7,7 @@ use crate::message::RowObject;
 use crate::value::Value;
 use serde_json::Value as Json;
 
-/// Rows with these cells, in this order, compare so in either direction.
+/// Asserts that the values in `rising` sort in that order, and in reverse when descending.
 fn check(data_type: DataType, rising: &[Json]) {
     for descending in [false, true] {
         let term = Term {
@@ -186,7 +186,7 @@ proptest! {
         prop_assert_eq!(key(crate::BytesEncoding::Base64), key(crate::BytesEncoding::Array));
     }
 
-    /// The bytes agree with `Value::compare`, also when another column follows.
+    /// The sort keys agree with `Value::compare`, even when another column follows.
     #[test]
     fn bytes_order_as_values_do(a in texts(), b in texts(), x in any::<f64>(), y in any::<f64>()) {
         let encode = |text: &str, number: f64| {

@@ -1,4 +1,4 @@
-//! Credentials: when they are asked for, where they go, and what becomes of a session whose are refused.
+//! Tests for requesting, sending and renewing credentials, and for rejections.
 
 use super::*;
 use crate::message::{Compression, Serialization};
@@ -143,7 +143,7 @@ fn a_token_is_renewed_on_the_same_socket_and_subscriptions_go_on() {
     bench.receive(&batch("s", &[1], false, Some(5)));
     bench.take();
     bench.receive(&expiring());
-    // Said twice, asked once.
+    // Two warnings cause only one request.
     bench.receive(&expiring());
     assert_eq!(asked(&mut bench), [CredentialsReason::Expiring]);
     bench.input(credentials("fresh"));

@@ -1,4 +1,4 @@
-//! Losing a connection, finding another, and what comes from sockets and for subscriptions that are over.
+//! Tests for reconnecting, and for late frames from old sockets and subscriptions.
 
 use super::*;
 #[cfg(target_arch = "wasm32")]
@@ -253,7 +253,7 @@ fn a_lost_connection_is_sought_as_often_as_attempts_are_allowed() {
         let mut bench = Bench::with(options);
         bench.connect();
         bench.now = bench.now.plus_ms(held_ms);
-        // The second one does not hold.
+        // The second connection is lost before it becomes stable.
         bench.reconnect();
         let connection = bench.connection();
         bench.input(Input::Closed {

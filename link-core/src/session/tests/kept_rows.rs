@@ -1,4 +1,4 @@
-//! Rows that the session keeps.
+//! Tests for subscriptions whose rows the session maintains.
 
 use super::*;
 use crate::live_rows::LiveStatus;
@@ -27,7 +27,7 @@ fn the_application_is_told_that_rows_changed_and_reads_them() {
     bench.receive(&delete("s", 1, 12));
     assert_eq!(bench.ids(), ["2", "3"]);
     bench.take();
-    // What is not there needs nothing.
+    // Deleting a row that is not present changes nothing.
     bench.receive(&delete("s", 9, 13));
     assert_eq!(bench.take(), []);
 }
@@ -40,7 +40,7 @@ fn c4_rows_of_a_void_load_stay_until_the_next_is_complete() {
     assert_eq!(bench.status(), LiveStatus::CatchingUp);
     bench.receive(&batch("s", &[5], true, Some(11)));
     assert_eq!(bench.ids(), ["1", "2"]);
-    // The new load is cut and resumed, and still nothing is shown of it.
+    // The new snapshot is interrupted and resumed, and stays invisible throughout.
     bench.reconnect();
     assert_eq!(
         bench.sent().last().unwrap()["subscription"]["options"]["from"],

@@ -1,4 +1,4 @@
-//! A server small enough to be seen through: one table, its history, and subscriptions that read it.
+//! A minimal reference server: one table, its history, and the subscriptions to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::session::ConnectionId;
 use crate::testing::{Peer, PeerOutput};
 use crate::time::Millis;
 
-/// Which rows a subscription sees; its SQL is the name.
+/// The query of a subscription. The variant's name serves as its SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum View {
     /// Every row.
@@ -46,7 +46,7 @@ struct Row {
 
 type Table = BTreeMap<i64, Row>;
 
-/// One commit: a row is put, or removed.
+/// A commit that puts or deletes one row.
 #[derive(Clone, Copy, Debug)]
 struct Commit {
     seq: u64,
@@ -54,6 +54,7 @@ struct Commit {
     value: Option<i64>,
 }
 
+/// The reference server.
 #[derive(Debug, Default)]
 pub(super) struct Model {
     history: Vec<Commit>,
@@ -75,12 +76,12 @@ struct Subscription {
 
 #[derive(Debug)]
 enum State {
-    /// The rows of a snapshot that are still to come.
+    /// The snapshot's rows that have not been sent yet.
     Loading {
         rest: Vec<(i64, Row)>,
         snapshot: u64,
     },
-    /// What changed after `sent`, up to `snapshot`.
+    /// The changes after `sent`, up to `snapshot`.
     Resuming {
         sent: u64,
         snapshot: u64,
@@ -126,7 +127,7 @@ impl Model {
         table
     }
 
-    /// The rows of a view, in its order.
+    /// Returns the rows of a view, in order.
     fn view(&self, view: View, at: u64) -> Vec<(i64, Row)> {
         let mut rows: Vec<(i64, Row)> = self
             .table(at)
@@ -142,13 +143,13 @@ impl Model {
         rows
     }
 
-    /// What a client should show.
+    /// Returns the rows that a client should show.
     pub(super) fn expected(&self, view: View) -> Vec<(i64, i64)> {
         let rows = self.view(view, self.last());
         rows.into_iter().map(|(id, row)| (id, row.value)).collect()
     }
 
-    /// Every subscription begins anew, as after ALTER TABLE.
+    /// Restarts every subscription, as ALTER TABLE does.
     pub(super) fn resync(&mut self) {
         let last = self.last();
         let mut begun = Vec::new();
@@ -165,7 +166,7 @@ impl Model {
         }
     }
 
-    /// Every live subscription fell behind: each key that changed comes once, in its latest state.
+    /// Simulates a queue overflow in every live subscription: each changed key is sent once, in its latest state.
     pub(super) fn overflow(&mut self) {
         let last = self.last();
         let mut frames = Vec::new();
@@ -194,7 +195,7 @@ impl Model {
         }
     }
 
-    /// Each key that changed after `from`, with its row if the view has one, in seq order.
+    /// Returns each key that changed after `from` in sequence order, with its row if that is in the view.
     fn changed(&self, view: View, from: u64, at: u64) -> Vec<(u64, i64, Option<Row>)> {
         let table = self.table(at);
         let mut latest = BTreeMap::new();
@@ -254,7 +255,7 @@ impl Model {
         self.load(connection, wire);
     }
 
-    /// One step of a load.
+    /// Sends the next batch of a load.
     fn load(&mut self, connection: ConnectionId, wire: &str) {
         let Some(peer) = self.connections.get_mut(&connection) else {
             return;
@@ -317,7 +318,7 @@ impl Model {
         }
     }
 
-    /// The changes that a live subscription has not been sent.
+    /// Returns the changes that a live subscription has not been sent yet.
     fn pending(&self, wire: &str, view: View, sent: u64) -> Vec<Json> {
         let mut frames = Vec::new();
         for commit in self.history.iter().filter(|commit| commit.seq > sent) {

@@ -1,4 +1,4 @@
-//! SQL over the socket.
+//! Tests for SQL over the WebSocket.
 
 use super::*;
 #[cfg(target_arch = "wasm32")]

@@ -1,4 +1,4 @@
-//! A session against a model of the server on a bad network, from many seeds.
+//! Randomized tests of a session against the reference server over a faulty network.
 
 use std::collections::BTreeMap;
 
@@ -13,11 +13,11 @@ use wasm_bindgen_test::wasm_bindgen_test as test;
 const SEEDS: u64 = 300;
 const STEPS: u64 = 120;
 
-/// Rows that the application keeps from events, and what it checks on the way.
+/// The rows that an application builds from events, with the state for checking their order.
 #[derive(Default)]
 struct Copy {
     rows: LiveRows,
-    /// Of the connection in use.
+    /// The last sequence number seen on the current connection.
     last_seq: Option<u64>,
     is_live: bool,
 }
@@ -47,7 +47,7 @@ fn shown(rows: &LiveRows) -> Vec<(i64, i64)> {
         .collect()
 }
 
-/// A reader that follows `changes_since` has what a reader of everything has.
+/// Updates `copy` through `changes_since`, and checks that it matches the full rows.
 fn follow(copy: &mut BTreeMap<Vec<u8>, (i64, i64)>, seen: &mut u64, rows: &LiveRows) {
     use crate::live_rows::RowChange;
     let number = |row: &Row, column| cell(row, column).parse().unwrap();
@@ -120,7 +120,7 @@ fn run(seed: u64) {
     }
 }
 
-/// Something that a server, a network or an application does.
+/// Performs a random action of the server, the network or the application.
 fn disturb(
     wire: &mut Wire<Model>,
     random: &mut Random,
@@ -142,7 +142,7 @@ fn disturb(
             wire.input(Input::Resume { id });
         }
         6 => {
-            // The same id again, while frames of the old one may be on their way.
+            // Reuse the id while frames for the old subscription may be in flight.
             take_events(wire, copies);
             let view = View::ALL[random.up_to(3) as usize];
             let id = SubscriptionId::new(view.name());

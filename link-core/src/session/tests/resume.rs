@@ -1,10 +1,10 @@
-//! Where a subscription goes on after its connection was lost, and which changes it takes.
+//! Tests for the resume point of a subscription, and for deduplicating changes after a reconnect.
 
 use super::*;
 #[cfg(target_arch = "wasm32")]
 use wasm_bindgen_test::wasm_bindgen_test as test;
 
-/// The options of the last subscribe.
+/// Returns the options of the last `subscribe` message.
 fn options(bench: &mut Bench) -> serde_json::Value {
     let sent = bench.sent();
     let subscribe = sent.iter().rfind(|sent| sent["type"] == "subscribe");
@@ -41,7 +41,7 @@ fn ordered() -> serde_json::Value {
     ack
 }
 
-/// Loses the connection and finds a server that does not know the feature `seq`.
+/// Reconnects to a server that does not support the `seq` feature.
 fn reconnect_without_seqs(bench: &mut Bench) {
     let connection = bench.connection();
     bench.input(Input::Closed {
@@ -86,7 +86,7 @@ fn i6_a_load_in_seq_order_goes_on_after_its_last_batch() {
     bench.receive(&batch("s", &[1, 2], true, Some(2)));
     bench.receive(&batch("s", &[3, 4], true, Some(4)));
     bench.reconnect();
-    // `last_rows` is for the case of a resync.
+    // `last_rows` is still sent, in case the server has to resync.
     assert_eq!(
         options(&mut bench),
         json!({"batch_size": 2, "last_rows": 9, "from": 4})
@@ -144,7 +144,7 @@ fn c1_deletes_of_a_resumed_load_do_not_move_the_resume_point() {
 #[test]
 fn c1_part_of_a_load_by_order_is_worth_nothing() {
     let mut bench = loading();
-    // Another acknowledgement: the server began anew.
+    // A second acknowledgement means that the server has restarted the subscription.
     bench.receive(&ordered());
     bench.receive(&batch("s", &[9, 8], true, None));
     bench.reconnect();
@@ -153,7 +153,7 @@ fn c1_part_of_a_load_by_order_is_worth_nothing() {
         json!({"batch_size": 2, "last_rows": 9})
     );
     bench.receive(&ordered());
-    // Even if a server says how far the seqs of a batch go.
+    // This holds even if the server reports a batch's last sequence number.
     bench.receive(&batch("s", &[9, 8], true, Some(9)));
     bench.reconnect();
     assert_eq!(
@@ -168,7 +168,7 @@ fn c1_part_of_a_load_by_order_is_worth_nothing() {
         options(&mut bench),
         json!({"batch_size": 2, "last_rows": 9, "from": 20})
     );
-    // A resumed load is in seq order, whatever the query's is.
+    // A resumed load is in sequence order, regardless of ORDER BY.
     bench.receive(&ordered());
     bench.receive(&batch("s", &[21], true, Some(21)));
     bench.reconnect();
@@ -183,7 +183,7 @@ fn i6_a_window_is_always_loaded_afresh_and_takes_every_change() {
     bench.receive(&window);
     bench.receive(&batch("s", &[1, 2], false, Some(10)));
     bench.take();
-    // One commit: a row leaves, an older one enters.
+    // In a single commit, one row leaves the window and an older row enters it.
     bench.receive(&delete("s", 1, 11));
     bench.receive(&insert("s", 3, 11));
     assert_eq!(bench.told(), ["change 11", "change 11"]);
@@ -224,13 +224,13 @@ fn i6_a_load_from_a_seq_leaves_the_rows_before_it() {
     let mut bench = subscribed(from);
     bench.receive(&ack("s"));
     assert_eq!(bench.told(), ["resumed"]);
-    // Lost before anything came: it begins there again.
+    // The connection is lost before anything arrives, so the subscription resumes from the same point.
     bench.reconnect();
     assert_eq!(options(&mut bench), json!({"last_rows": 9, "from": 5}));
     bench.receive(&ack("s"));
     bench.receive(&batch("s", &[6], false, Some(6)));
     assert_eq!(bench.told(), ["resumed", "batch 1", "live"]);
-    // The server began anew without being asked: nothing stands any more.
+    // The server restarts the subscription on its own, which invalidates the resume point.
     bench.receive(&ack("s"));
     assert_eq!(bench.told(), ["fresh"]);
     bench.reconnect();
@@ -246,7 +246,7 @@ fn i6_after_a_resync_everything_is_loaded_again() {
     assert_eq!(options(&mut bench), json!({"from": 5}));
     assert_eq!(resume_point(&bench), Some(SeqId(5)));
     bench.receive(&resync("s"));
-    // Void, since the acknowledgement has not come.
+    // This message is ignored because it precedes the acknowledgement.
     bench.receive(&insert("s", 1, 50));
     bench.receive(&batch("s", &[1], true, Some(50)));
     assert_eq!(bench.told(), ["resync"]);
@@ -318,7 +318,7 @@ fn c8_a_paused_load_goes_on_when_the_application_says_so() {
         bench.sent(),
         [json!({"type": "next_batch", "subscription_id": "s", "last_seq_id": 1})]
     );
-    // What was owed on a lost connection is not asked for on the next.
+    // A batch request that was deferred on a lost connection is not sent on the next one.
     bench.input(Input::Pause { id: id.clone() });
     bench.receive(&batch("s", &[2], true, Some(2)));
     bench.reconnect();

@@ -1,4 +1,4 @@
-//! The table of transitions in `docs/api/websocket.md`, cell by cell.
+//! Checks every cell of the transition table in `docs/api/websocket.md`.
 
 use super::*;
 #[cfg(target_arch = "wasm32")]
@@ -16,7 +16,7 @@ const STATES: [LinkState; 7] = [
     LinkState::Closed,
 ];
 
-/// A session in `state`, with one subscription; as `input` needs it where there are several ways to be there.
+/// Returns a session in `state` with one subscription. If the state has variants, picks the one that `input` needs.
 fn bench_in(state: LinkState, input: &str) -> Bench {
     let mut bench = Bench::new();
     bench.input(Input::Subscribe(subscribe()));
@@ -120,7 +120,7 @@ fn feed(bench: &mut Bench, input: &str) {
     bench.input(input);
 }
 
-/// What was done, in the words of the page.
+/// Describes the outputs with the words that the table uses.
 fn actions(outputs: &[Output]) -> String {
     let words: Vec<&str> = outputs
         .iter()
