@@ -177,7 +177,7 @@ pub enum Command {
     #[cfg(target_os = "linux")]
     Bench(Box<crate::bench::Args>),
     Doctor(crate::doctor::Args),
-    Gen(crate::generate::Args),
+    Gen(crate::codegen::Args),
     /// Save a login, so that `--instance NAME` or plain `kalam` uses it
     Login(Login),
     /// Forget a saved login
@@ -319,7 +319,7 @@ impl Script {
 
 fn assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("NAME=VALUE is wanted")?;
-    if !crate::input::is_variable_name(name) {
+    if !crate::script_parser::is_variable_name(name) {
         return Err(format!("`{name}` is not a name: letters, digits and _ are"));
     }
     Ok((name.to_owned(), value.to_owned()))

@@ -5,33 +5,27 @@
 //! every loop ends after its seconds.
 
 mod accounts;
-mod catalog;
-mod client;
-mod compare;
-mod contest;
+mod app_queries;
+mod baseline;
+mod compare_reports;
 mod disk;
 mod epoll;
-mod everyday;
-mod floor;
-mod frame;
-mod html;
-mod live;
-mod load;
-mod marker;
+mod html_report;
+mod http_client;
+mod load_generator;
 mod peer;
-mod plan;
-mod process;
-mod program;
-mod prompt;
-mod reads;
+mod peer_comparison;
 mod report;
-mod scenario;
-mod socket;
-mod starts;
-mod streams;
-mod swarm;
-mod tables;
-mod writes;
+mod row_marker;
+mod run_plan;
+mod scenario_catalog;
+mod scenarios;
+mod server_process;
+mod subscribers;
+mod table_setup;
+mod time_to_prompt;
+mod websocket_client;
+mod websocket_frame;
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -41,8 +35,9 @@ use std::time::Duration;
 use clap::{Args as ClapArgs, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::plan::Plan;
 use self::report::{Quiet, Recorder, Report};
+use self::run_plan::Plan;
+use self::scenarios::{binaries, bulk_writes, live, reads, single_inserts, startup, stream_tables};
 use crate::error::Error;
 use crate::shell::Interrupts;
 
@@ -160,16 +155,17 @@ async fn act(action: Action) -> Result<ExitCode, Failure> {
         Action::Run(run) => return measure(run).await,
         Action::List => print(&list())?,
         Action::Compare { before, after } => {
-            let (text, worse) = compare::compare(&Report::read(&before)?, &Report::read(&after)?);
+            let (text, worse) =
+                compare_reports::compare(&Report::read(&before)?, &Report::read(&after)?);
             print(&text)?;
             return Ok(ExitCode::from(u8::from(worse > 0)));
         }
         Action::StackScript => print(&peer::script())?,
-        Action::FloorServer { own_port } => floor::serve(own_port).await?,
+        Action::FloorServer { own_port } => baseline::serve(own_port).await?,
         Action::FloorSockets {
             own_port,
             control_port,
-        } => floor::sockets::serve(own_port, control_port)?,
+        } => baseline::sockets::serve(own_port, control_port)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -188,14 +184,18 @@ fn list() -> String {
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::NOTHING);
     table.set_header(["scenario", "work", "to reach"]);
-    for entry in catalog::ALL {
+    for entry in scenario_catalog::ALL {
         table.add_row([entry.name, entry.work, entry.figure]);
     }
     format!("{table}\n")
 }
 
 async fn measure(run: Run) -> Result<ExitCode, Failure> {
-    if let Some(unknown) = run.scenarios.iter().find(|name| !catalog::exists(name)) {
+    if let Some(unknown) = run
+        .scenarios
+        .iter()
+        .find(|name| !scenario_catalog::exists(name))
+    {
         return Err(
             format!("there is no scenario `{unknown}`; `kalam bench list` shows them").into(),
         );
@@ -241,7 +241,7 @@ async fn measure(run: Run) -> Result<ExitCode, Failure> {
         write(path, &serde_json::to_vec_pretty(&report)?)?;
     }
     if let Some(path) = &run.html {
-        write(path, html::page(&report).as_bytes())?;
+        write(path, html_report::page(&report).as_bytes())?;
     }
     print(&report.text())?;
     match outcome {
@@ -268,16 +268,16 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
 }
 
 async fn scenarios(plan: &Plan) -> Result<(), Failure> {
-    starts::run(plan).await?;
-    scenario::run(plan).await?;
+    startup::run(plan).await?;
+    single_inserts::run(plan).await?;
     reads::run(plan).await?;
     reads::everyday(plan).await?;
-    writes::run(plan).await?;
+    bulk_writes::run(plan).await?;
     if plan.wants("W7") {
-        streams::run(plan).await?;
+        stream_tables::run(plan).await?;
     }
     live::run(plan).await?;
-    program::run(plan).await
+    binaries::run(plan).await
 }
 
 fn server(given: Option<PathBuf>) -> Result<PathBuf, Failure> {

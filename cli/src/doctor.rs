@@ -88,7 +88,7 @@ impl Finding {
 }
 
 pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate::error::Error> {
-    let findings = match crate::settings::prepare(connection) {
+    let findings = match crate::connection::prepare(connection) {
         Ok(client) => examine(&client).await,
         Err(error) => {
             let hint = error.hint().unwrap_or_default();

@@ -18,7 +18,7 @@ pub enum Error {
     #[error(transparent)]
     Transfer(#[from] crate::transfer::Error),
     #[error(transparent)]
-    Generate(#[from] crate::generate::Error),
+    Generate(#[from] crate::codegen::Error),
     #[cfg(target_os = "linux")]
     #[error("{}", with_causes(&**.0))]
     Bench(crate::bench::Failure),
@@ -123,7 +123,7 @@ impl Error {
         match self {
             Self::Link(error)
             | Self::Transfer(crate::transfer::Error::Link(error))
-            | Self::Generate(crate::generate::Error::Link(error)) => Some(error),
+            | Self::Generate(crate::codegen::Error::Link(error)) => Some(error),
             _ => None,
         }
     }
@@ -149,7 +149,7 @@ impl Error {
         match self {
             Self::Output(error) => error.kind() == io::ErrorKind::BrokenPipe,
             Self::Transfer(error) => error.is_broken_pipe(),
-            Self::Generate(crate::generate::Error::Write { source, .. }) => {
+            Self::Generate(crate::codegen::Error::Write { source, .. }) => {
                 source.kind() == io::ErrorKind::BrokenPipe
             }
             _ => false,

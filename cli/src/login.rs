@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use crate::args::Connection;
+use crate::connection::{self, Folders, Identity, Known, Login, PasswordSource};
 use crate::error::Error;
-use crate::settings::{self, Folders, Identity, Known, Login, PasswordSource};
 
 /// Signs in and, if that works, saves how. A password that is stored already is no answer: it may be the one to replace.
 ///
@@ -15,7 +15,7 @@ use crate::settings::{self, Folders, Identity, Known, Login, PasswordSource};
 pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error> {
     let folders = Folders::of_user();
     let mut known = Known::load(&folders)?;
-    let mut target = settings::resolve(connection, &known)?;
+    let mut target = connection::resolve(connection, &known)?;
     if let Identity::Password {
         user,
         source: PasswordSource::Stored,
@@ -24,7 +24,7 @@ pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error
     {
         target.identity = Identity::Ask { user };
     }
-    let (_, target) = settings::open(target, &folders).await?;
+    let (_, target) = connection::open(target, &folders).await?;
     let Identity::Password { user, password, .. } = target.identity else {
         return Err(Error::Command {
             message: "a token cannot be saved: it ends. Give a user and a password".to_owned(),

@@ -4,18 +4,17 @@ mod args;
 // Measures through epoll and /proc.
 #[cfg(target_os = "linux")]
 mod bench;
-mod breakdown;
+mod codegen;
+mod connection;
 mod doctor;
 mod error;
-mod generate;
-mod input;
-mod live;
+mod error_report;
 mod login;
 mod output;
+mod panic_hook;
 mod repl;
-mod report;
-mod run;
-mod settings;
+mod run_sql;
+mod script_parser;
 mod shell;
 mod transfer;
 
@@ -26,13 +25,13 @@ use clap::CommandFactory as _;
 
 use crate::args::{Args, Color, Command};
 use crate::error::Error;
-use crate::report::Origin;
+use crate::error_report::Origin;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    breakdown::restore_terminal_on_panic();
+    panic_hook::restore_terminal_on_panic();
     let (args, sources) = Args::read();
     let color = args.script.color;
     // One thread for the socket and timers: the prompt blocks the main one.
@@ -62,13 +61,13 @@ fn main() -> ExitCode {
 
 async fn dispatch(args: Args, sources: Vec<args::Source>) -> Result<ExitCode, Error> {
     match args.subcommand {
-        None => run::run(args, sources).await,
+        None => run_sql::run(args, sources).await,
         Some(Command::Import(import)) => transfer::import::run(import, &args.connection).await,
         Some(Command::Export(export)) => transfer::export::run(export, &args.connection).await,
         #[cfg(target_os = "linux")]
         Some(Command::Bench(bench)) => bench::run(*bench).await,
         Some(Command::Doctor(doctor)) => doctor::run(doctor, &args.connection).await,
-        Some(Command::Gen(generate)) => generate::run(generate, &args.connection).await,
+        Some(Command::Gen(generate)) => codegen::run(generate, &args.connection).await,
         Some(Command::Login(login)) => login::save(&args.connection, &login.name).await,
         Some(Command::Logout(login)) => login::forget(&login.name),
         Some(Command::Completions { shell }) => {
@@ -114,11 +113,11 @@ fn tell(error: &Error, color: Color) {
     ) {
         return;
     }
-    let paint = run::paint(color, io::stderr().is_terminal());
+    let paint = run_sql::paint(color, io::stderr().is_terminal());
     let origin = Origin {
         file: None,
         line: 1,
     };
-    let text = report::render(error, None, origin, paint);
+    let text = error_report::render(error, None, origin, paint);
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }

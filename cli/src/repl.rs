@@ -1,11 +1,10 @@
 //! The prompt: lines are edited, coloured and completed by reedline; what is complete runs in the shell.
 
-pub mod command;
 mod complete;
 mod highlight;
 mod history;
-mod schema;
-mod words;
+mod keywords;
+mod schema_cache;
 
 use std::borrow::Cow;
 use std::io::IsTerminal as _;
@@ -19,9 +18,9 @@ use reedline::{
 };
 
 use crate::error::Error;
-use crate::input;
+use crate::error_report::Origin;
 use crate::output::Paint;
-use crate::report::Origin;
+use crate::script_parser;
 use crate::shell::{Flow, Shell, Text};
 
 const MENU: &str = "completion";
@@ -42,7 +41,7 @@ pub async fn run(shell: &mut Shell) -> Result<(), Error> {
             .user()
             .unwrap_or("the bearer of a token"),
     ));
-    let schema = schema::Shared::default();
+    let schema = schema_cache::Shared::default();
     let mut editor = editor(shell, &schema)?;
     schema.load(&shell.client);
     loop {
@@ -115,7 +114,7 @@ fn changes_schema(text: &str) -> bool {
         .any(|word| upper.contains(&word.to_ascii_uppercase()))
 }
 
-fn editor(shell: &Shell, schema: &schema::Shared) -> Result<Reedline, Error> {
+fn editor(shell: &Shell, schema: &schema_cache::Shared) -> Result<Reedline, Error> {
     // What follows the cursor counts: `SELECT | FROM t` wants the columns of t.
     let menu = ColumnarMenu::default()
         .with_name(MENU)
@@ -159,7 +158,7 @@ struct Completeness;
 
 impl Validator for Completeness {
     fn validate(&self, line: &str) -> ValidationResult {
-        if input::is_complete(line) || word_alone(line).is_some() {
+        if script_parser::is_complete(line) || word_alone(line).is_some() {
             ValidationResult::Complete
         } else {
             ValidationResult::Incomplete

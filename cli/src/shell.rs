@@ -1,10 +1,12 @@
 //! The state of a session, and how a text runs in it: statement by statement and command by command. Prompt and scripts
 //! share it.
 
-mod commands;
-mod describe;
+mod describe_queries;
 mod interrupts;
-mod sink;
+pub mod live;
+pub mod meta_command;
+mod output_sink;
+mod run_meta_command;
 mod spinner;
 mod stdin;
 
@@ -16,17 +18,17 @@ use kalam_link::core::statements::{Piece, line_and_column, pieces};
 use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
 use crate::args::{Format, OnError};
+use crate::connection::{Folders, Target};
 use crate::error::{Error, is_about_the_connection};
-use crate::input::{self, Danger, Step};
+use crate::error_report::{Origin, render};
 use crate::output::{self, Paint, Rows, Style};
-use crate::repl::command::Command;
-use crate::report::{Origin, render};
-use crate::settings::{Folders, Target};
-use crate::{live, shell::spinner::Spinner};
+use crate::script_parser::{self, Danger, Step};
+use crate::shell::meta_command::Command;
+use crate::shell::spinner::Spinner;
 
-pub use describe::{names, quoted};
+pub use describe_queries::{names, quoted};
 pub use interrupts::Interrupts;
-pub use sink::{Sink, screen};
+pub use output_sink::{Sink, screen};
 
 /// How often `\watch` repeats when it does not say.
 const WATCH_SECONDS: f64 = 2.0;
@@ -125,7 +127,7 @@ impl Shell {
     ///
     /// Those two, and those of the output.
     pub async fn run(&mut self, text: Text<'_>) -> Result<Flow, Error> {
-        let steps = match input::steps(text.text) {
+        let steps = match script_parser::steps(text.text) {
             Ok(steps) => steps,
             Err(error) => {
                 self.report(
@@ -179,7 +181,7 @@ impl Shell {
                     line: line_and_column(text.text, start).0,
                 };
                 // The server counts in the text that it got.
-                let sent = sql.and_then(|sql| input::substitute(sql, &self.variables).ok());
+                let sent = sql.and_then(|sql| script_parser::substitute(sql, &self.variables).ok());
                 self.report(&error, sent.as_deref().or(sql), origin);
                 // A script meets the same again; at the prompt the next statement may find the server back.
                 if fatal && !self.is_prompt() && self.on_error == OnError::Stop {
@@ -202,12 +204,12 @@ impl Shell {
                 command: line.to_owned(),
             });
         }
-        Box::pin(commands::run(self, command?)).await
+        Box::pin(run_meta_command::run(self, command?)).await
     }
 
     async fn command(&mut self, line: &str) -> Result<Flow, Error> {
         let command = Command::parse(line)?;
-        Box::pin(commands::run(self, command)).await
+        Box::pin(run_meta_command::run(self, command)).await
     }
 
     /// Runs one statement, or one transaction, and shows what comes of it.
@@ -216,7 +218,7 @@ impl Shell {
     ///
     /// The server's, and those of the way there and of the output.
     pub async fn sql(&mut self, sql: &str) -> Result<(), Error> {
-        let sql = input::substitute(sql, &self.variables)?;
+        let sql = script_parser::substitute(sql, &self.variables)?;
         self.last = Some(sql.clone());
         if live::is_subscription(&sql) {
             return live::follow(self, &sql).await;
@@ -226,7 +228,7 @@ impl Shell {
         match self.query(&sql).await {
             Ok(response) => {
                 self.show(&response, begun.elapsed())?;
-                if let Some(namespace) = input::chosen_namespace(&sql) {
+                if let Some(namespace) = script_parser::chosen_namespace(&sql) {
                     self.namespace = Some(namespace);
                 }
                 Ok(())
@@ -275,7 +277,8 @@ impl Shell {
     }
 
     async fn confirm(&self, sql: &str) -> Result<(), Error> {
-        let Some(danger) = input::danger(sql).filter(|_| self.caution == Caution::Ask) else {
+        let Some(danger) = script_parser::danger(sql).filter(|_| self.caution == Caution::Ask)
+        else {
             return Ok(());
         };
         let what = match danger {

@@ -3,31 +3,31 @@
 //! In an import a `reader` cuts the input into cells, the `survey` finds how each column is written, `convert` makes
 //! parameters of the cells, and `batches` sends them. An export writes to a `sink`.
 
-mod batches;
-mod cells;
-mod columns;
+mod column_mapping;
+mod column_names;
 mod convert;
 pub mod copy;
-mod create;
 mod csv;
 mod error;
 pub mod export;
-mod files;
-mod formulas;
+mod file_format;
+mod file_writer;
+mod format_inference;
+mod formula_escape;
 pub mod import;
-mod lines;
-mod mapping;
-mod names;
-mod notes;
-mod options;
+mod input_options;
+mod insert_batches;
+mod line_reader;
+mod notices;
 mod progress;
 mod reader;
-mod refusal;
-mod sink;
-mod source;
-mod state;
-mod survey;
-mod table;
+mod rejection;
+mod row_source;
+mod schema_inference;
+mod state_file;
+mod target_columns;
+mod target_table;
+mod value_encoding;
 
 pub use copy::copy;
 pub use error::Error;

@@ -7,8 +7,8 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use serde_json::{Value as Json, json};
 
 use crate::bench::Failure;
-use crate::bench::client::Client;
-use crate::bench::process::JWT_SECRET;
+use crate::bench::http_client::Client;
+use crate::bench::server_process::JWT_SECRET;
 
 /// Accounts that one request makes.
 const USERS_PER_REQUEST: usize = 100;

@@ -3,22 +3,22 @@
 //! A peer is up already, on this machine: `kalam bench` only connects to it. Each keeps its rows in a place of its own,
 //! which is emptied at the beginning of a run.
 
+mod node_stack;
 mod postgres;
 mod redis;
-mod stack;
 
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use self::node_stack::StackWorker;
+pub use self::node_stack::{Stack, row as feed_row, script};
 use self::postgres::{Postgres, PostgresWorker};
 pub use self::redis::Redis;
-use self::stack::StackWorker;
-pub use self::stack::{Stack, row as feed_row, script};
 use crate::bench::Failure;
-use crate::bench::everyday::Everyday;
-use crate::bench::load::Operator;
-use crate::bench::process::{STAT_TICKS, cpu_of, duration_of, stat_of, ticks_of};
+use crate::bench::app_queries::Everyday;
+use crate::bench::load_generator::Operator;
+use crate::bench::server_process::{STAT_TICKS, cpu_of, duration_of, stat_of, ticks_of};
 
 /// Where the peers listen if nothing else is said.
 const STACK_PORT: u16 = 3_000;

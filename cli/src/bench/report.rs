@@ -9,8 +9,8 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::Failure;
-use crate::bench::catalog;
-use crate::bench::floor;
+use crate::bench::baseline;
+use crate::bench::scenario_catalog;
 
 /// Of the file's form.
 const FORMAT: u32 = 1;
@@ -62,7 +62,7 @@ impl Quiet {
     pub fn probe(folder: &Path) -> Result<Self, Failure> {
         let folder = tempfile::tempdir_in(folder)?;
         let load = std::fs::read_to_string("/proc/loadavg")?;
-        let (p50, p99) = floor::fdatasync(folder.path(), PROBE)?;
+        let (p50, p99) = baseline::fdatasync(folder.path(), PROBE)?;
         Ok(Self {
             load_average: load.split(' ').next().unwrap_or_default().parse()?,
             fdatasync_p50_us: micros(p50),
@@ -203,7 +203,7 @@ impl Measurement {
             ""
         };
         let figures = self.figures.iter().map(|(name, value)| {
-            let goal = catalog::goal(&self.scenario, name);
+            let goal = scenario_catalog::goal(&self.scenario, name);
             let mark = match goal.map(|goal| goal.is_reached(*value)) {
                 _ if self.is_void() => "",
                 Some(true) => " ✓",

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use kalam_link::core::statements::{Piece, pieces, split};
 use reedline::{Completer, CompletionResult, Span, Suggestion};
 
-use crate::repl::command::Command;
-use crate::repl::schema::{Schema, Shared};
-use crate::repl::words::{FUNCTIONS, KEYWORDS, TYPES, is_keyword};
+use crate::repl::keywords::{FUNCTIONS, KEYWORDS, TYPES, is_keyword};
+use crate::repl::schema_cache::{Schema, Shared};
+use crate::shell::meta_command::Command;
 use crate::shell::quoted;
 
 /// Words after which a table is named.

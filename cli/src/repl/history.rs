@@ -5,8 +5,8 @@ use reedline::{
     FileBackedHistory, History, HistoryItem, HistoryItemId, HistorySessionId, Result, SearchQuery,
 };
 
+use crate::connection::{Folders, touch_private};
 use crate::error::Error;
-use crate::settings::{Folders, touch_private};
 
 const FILE: &str = "history";
 const ENTRIES_MAX: usize = 10_000;

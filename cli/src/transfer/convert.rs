@@ -1,10 +1,10 @@
 //! A cell of any format as the parameter for its column, once the survey has found how the column is written.
 
-mod count;
 pub mod date;
 pub mod number;
+mod numeric_time;
 mod time;
-mod typed;
+mod typed_values;
 
 use std::borrow::Cow;
 
@@ -12,13 +12,13 @@ use kalam_link::core::cell::value_from_cell;
 use kalam_link::core::decimal::Decimal;
 use kalam_link::{DataType, Json, Value};
 
-pub use self::count::{Count, Origin, Size, TimeUnit, is_mistakable};
 pub use self::date::DateOrder;
 pub use self::number::{DecimalMark, PointIs};
-use super::cells::text_of;
-use super::notes::excerpt;
+pub use self::numeric_time::{Count, Origin, Size, TimeUnit, is_mistakable};
+use super::notices::excerpt;
 use super::reader::{Cell, nan_as_null};
-use super::refusal::BadValue;
+use super::rejection::BadValue;
+use super::value_encoding::text_of;
 
 /// A whole number with more digits gets an exponent there.
 const SPREADSHEET_DIGITS_MAX: usize = 11;
@@ -136,7 +136,9 @@ impl Converter {
             (Cell::Failed(_), _) => None,
             (_, data_type) if is_time(data_type) => return self.time(cell),
             (_, DataType::Boolean) => boolean(cell.text().trim()).map(Json::Bool),
-            (Cell::Typed(value), data_type) => return typed::parameter_for(value, data_type),
+            (Cell::Typed(value), data_type) => {
+                return typed_values::parameter_for(value, data_type);
+            }
             (Cell::Text(text), data_type) if is_number(data_type) => {
                 return self.written_number(text.trim(), cell);
             }

@@ -9,10 +9,10 @@ use kalam_link::Client;
 
 use super::error::Error;
 use super::export::{self, export};
-use super::files::{self, CsvOptions, Format};
+use super::file_format::{self, CsvOptions, Format};
 use super::import::{self, import};
-use super::options::{ForColumn, ReadOptions};
-use super::{Report, table};
+use super::input_options::{ForColumn, ReadOptions};
+use super::{Report, target_table};
 
 /// What the text asks for.
 #[derive(Clone, Debug)]
@@ -102,8 +102,11 @@ fn problem(text: &str) -> Error {
 }
 
 fn select(table: &str, columns: &[String]) -> Result<String, Error> {
-    let names: Vec<String> = columns.iter().map(|name| table::quoted(name)).collect();
-    let table = table::table_name(None, table)?;
+    let names: Vec<String> = columns
+        .iter()
+        .map(|name| target_table::quoted(name))
+        .collect();
+    let table = target_table::table_name(None, table)?;
     Ok(format!("SELECT {} FROM {table}", names.join(", ")))
 }
 
@@ -181,7 +184,7 @@ impl Options {
                 self.format = Some(format);
             }
             "header" => self.csv.no_header = !flag(name, value.as_deref())?,
-            "delimiter" => self.csv.delimiter = Some(files::delimiter(&needed()?)?),
+            "delimiter" => self.csv.delimiter = Some(file_format::delimiter(&needed()?)?),
             "null" => self.csv.null = needed()?,
             "excel" => self.csv.excel = flag(name, value.as_deref())?,
             "encoding" => self.reading.encoding = Some(needed()?),

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::io::BufRead;
 
 use super::error::Error;
-use super::lines::{Lines, RECORD_BYTES_MAX, Record};
+use super::line_reader::{Lines, RECORD_BYTES_MAX, Record};
 
 /// What stands between fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ pub fn append_quoted(text: &str, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transfer::lines::LineEnd;
+    use crate::transfer::line_reader::LineEnd;
 
     const COMMAS: Dialect = Dialect {
         delimiter: b',',

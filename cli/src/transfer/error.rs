@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use arrow::error::ArrowError;
 use parquet::errors::ParquetError;
 
-use super::files::Format;
-use super::notes::listed;
-use super::survey::Question;
+use super::file_format::Format;
+use super::format_inference::Question;
+use super::notices::listed;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

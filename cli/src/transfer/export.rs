@@ -12,10 +12,10 @@ use futures::TryStreamExt as _;
 use kalam_link::{Client, SqlRequest, StreamFormat};
 
 use super::error::Error;
-use super::files::{CsvOptions, Format, Place};
+use super::file_format::{CsvOptions, Format, Place};
+use super::file_writer::{Sink, Target};
 use super::progress::bar;
-use super::sink::{Sink, Target};
-use super::table::table_name;
+use super::target_table::table_name;
 use super::{Direction, End, Report};
 use crate::args::Connection;
 
@@ -59,7 +59,7 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate::error::Error> {
-    let client = crate::settings::connect(connection).await?;
+    let client = crate::connection::connect(connection).await?;
     match export(args, &client).await {
         Ok(report) => {
             super::say(&report);

@@ -1,7 +1,7 @@
 //! `kalam import`: a file into a table, batch by batch. Ends early without losing count: the state file says what is in.
 
-mod begin;
-mod new_table;
+mod drop_new_table;
+mod prepare;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,18 +15,18 @@ use kalam_link::Client;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use self::begin::{Begun, begin};
-use self::new_table::{NewTable, drop_table};
-use super::batches::{Batch, Writer, cut};
+use self::drop_new_table::{NewTable, drop_table};
+use self::prepare::{Begun, begin};
 use super::error::Error;
-use super::files::{CsvOptions, Format, Place};
-use super::notes::Notes;
-use super::options::ReadOptions;
+use super::file_format::{CsvOptions, Format, Place};
+use super::input_options::ReadOptions;
+use super::insert_batches::{Batch, Writer, cut};
+use super::notices::Notes;
 use super::progress::{Progress, bar, style};
 use super::reader::{Input, Watch};
-use super::source::Source;
-use super::state::State;
-use super::table::OnConflict;
+use super::row_source::Source;
+use super::state_file::State;
+use super::target_table::OnConflict;
 use super::{Direction, End, Report};
 use crate::args::Connection;
 use crate::output::counted;
@@ -143,7 +143,7 @@ pub async fn run(
     args: Box<Args>,
     connection: &Connection,
 ) -> Result<ExitCode, crate::error::Error> {
-    let client = crate::settings::connect(connection).await?;
+    let client = crate::connection::connect(connection).await?;
     let report = import(*args, &client).await?;
     super::say(&report);
     Ok(match report.end {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::error::Error;
-use super::state::State;
+use super::state_file::State;
 use crate::output::harmless;
 
 // What comes after the last state is repeated under the same request ids, so a little may be missing.

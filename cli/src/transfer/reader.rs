@@ -8,8 +8,8 @@ mod json;
 mod json_array;
 mod non_finite;
 mod parquet;
-mod records;
-mod text;
+mod replay;
+mod text_stream;
 mod workbook;
 
 use std::borrow::Cow;
@@ -22,10 +22,10 @@ use kalam_link::{DataType, Field, Value};
 pub use self::non_finite::nan_as_null;
 use super::convert::PointIs;
 use super::error::Error;
-use super::files::{CsvOptions, Format, Place};
-use super::notes::Notes;
-use super::options::ReadOptions;
-use super::refusal::Refusal;
+use super::file_format::{CsvOptions, Format, Place};
+use super::input_options::ReadOptions;
+use super::notices::Notes;
+use super::rejection::Refusal;
 
 /// An input, and what the user has said about it.
 #[derive(Clone)]

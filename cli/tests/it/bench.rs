@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use serde_json::Value as Json;
 
-use crate::server::{Server, server_binary};
+use crate::test_server::{Server, server_binary};
 
 /// Small enough for any machine, and on a disk.
 const SMALL: [&str; 12] = [

@@ -2,7 +2,7 @@
 
 use kalam_link::Json;
 
-use crate::node::Node;
+use crate::transfer_harness::Node;
 
 #[tokio::test]
 async fn a_server_that_is_well_gets_no_failed_check() {

@@ -2,17 +2,17 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod bench;
+mod codegen;
+mod doc_examples;
 mod doctor;
-mod files;
-mod generate;
+mod file_formats;
+mod import_resume;
 mod install;
-mod node;
-mod parquet;
-mod prompt;
-mod resume;
+mod messages;
+mod parquet_types;
+mod pseudo_terminal;
+mod repl;
 mod scripts;
-mod server;
-mod terminal;
-mod texts;
-mod tours;
+mod test_server;
 mod transfer;
+mod transfer_harness;

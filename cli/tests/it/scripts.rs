@@ -1,6 +1,6 @@
 //! `-c`, `-f` and standard input.
 
-use crate::server::Server;
+use crate::test_server::Server;
 
 fn stderr(output: &std::process::Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()

@@ -2,7 +2,7 @@
 
 use kalam_link::{Json, json};
 
-use crate::node::{Node, Ran};
+use crate::transfer_harness::{Node, Ran};
 
 const FORMATS: [&str; 5] = ["csv", "tsv", "ndjson", "json", "parquet"];
 

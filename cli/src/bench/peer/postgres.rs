@@ -11,8 +11,8 @@ use super::{
     spread_range,
 };
 use crate::bench::Failure;
-use crate::bench::everyday::Everyday;
-use crate::bench::marker::TEXT;
+use crate::bench::app_queries::Everyday;
+use crate::bench::row_marker::TEXT;
 
 const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
      created_at TIMESTAMPTZ DEFAULT now()";

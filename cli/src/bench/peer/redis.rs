@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::bench::Failure;
-use crate::bench::marker::{Marker, find, leading_number, now_ns};
+use crate::bench::row_marker::{Marker, find, leading_number, now_ns};
 
 const CHANNEL: &str = "kalam-bench";
 

@@ -3,12 +3,12 @@
 use chrono::NaiveDate;
 use kalam_link::{DataType, Json, Value};
 
-use super::count::{Count, DAY_MICROS, DAYS, Size};
 use super::date::{Date, DateOrder, Written, begins_as_iso};
+use super::numeric_time::{Count, DAY_MICROS, DAYS, Size};
 use super::{Converter, Origin, Remark, TimeUnit, other_form, shown};
-use crate::transfer::cells::{has_mistakable_number, json_of, time_text};
 use crate::transfer::reader::Cell;
-use crate::transfer::refusal::BadValue;
+use crate::transfer::rejection::BadValue;
+use crate::transfer::value_encoding::{has_mistakable_number, json_of, time_text};
 
 impl Converter {
     pub(super) fn time(&mut self, cell: &Cell<'_>) -> Result<Json, BadValue> {

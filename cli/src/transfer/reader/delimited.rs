@@ -7,17 +7,17 @@ use std::ops::RangeInclusive;
 
 use super::encoding::{self, Decoder};
 use super::header::{self, Found, TopRow};
-use super::records::{Replay, records_from};
-use super::text::Text;
+use super::replay::{Replay, records_from};
+use super::text_stream::Text;
 use super::{Cell, Cells, Expected, Input, Outline, RawRow, Reader};
 use crate::transfer::convert::PointIs;
 use crate::transfer::csv::{self, Dialect, Field};
 use crate::transfer::error::Error;
-use crate::transfer::files::{self, CsvOptions};
-use crate::transfer::formulas;
-use crate::transfer::lines::{LineEnd, Lines, Record};
-use crate::transfer::notes::Notes;
-use crate::transfer::refusal::Refusal;
+use crate::transfer::file_format::{self, CsvOptions};
+use crate::transfer::formula_escape;
+use crate::transfer::line_reader::{LineEnd, Lines, Record};
+use crate::transfer::notices::Notes;
+use crate::transfer::rejection::Refusal;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
@@ -250,7 +250,7 @@ fn records_of_head(head: &[u8], layout: Layout) -> impl Iterator<Item = Record> 
 fn declared_delimiter(head: &[u8]) -> Option<char> {
     let line = head.split(|byte| matches!(byte, b'\r' | b'\n')).next()?;
     let line = str::from_utf8(line).ok()?.trim_matches('"');
-    files::delimiter(line.strip_prefix("sep=")?).ok()
+    file_format::delimiter(line.strip_prefix("sep=")?).ok()
 }
 
 impl Reader for Delimited {
@@ -316,7 +316,8 @@ impl Reader for Delimited {
 impl Delimited {
     fn has_guarded_formula(&self) -> bool {
         let mut fields = csv::fields(&self.text, self.dialect).flatten();
-        self.text.contains('\'') && fields.any(|field| formulas::unguarded(&field.text).is_some())
+        self.text.contains('\'')
+            && fields.any(|field| formula_escape::unguarded(&field.text).is_some())
     }
 
     fn cells(&self) -> Result<Cells<'_>, Refusal> {
@@ -345,7 +346,7 @@ impl Delimited {
             return Cell::Null;
         }
         if self.options.excel
-            && let Some(text) = formulas::unguarded(&field.text)
+            && let Some(text) = formula_escape::unguarded(&field.text)
         {
             return Cell::Text(Cow::Owned(text.to_owned()));
         }

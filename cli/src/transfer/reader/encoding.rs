@@ -5,9 +5,9 @@ use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, MACINTOSH, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use crate::transfer::error::Error;
-use crate::transfer::lines::Record;
-use crate::transfer::notes::{Notes, excerpt};
-use crate::transfer::refusal::Refusal;
+use crate::transfer::line_reader::Record;
+use crate::transfer::notices::{Notes, excerpt};
+use crate::transfer::rejection::Refusal;
 
 const SAMPLE_BYTES_MAX: usize = 64 << 10;
 // The detector takes its expectation from a country. A few Western names alone would leave it to chance.

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use super::{Expected, Input};
+use crate::transfer::column_names::folded;
 use crate::transfer::error::Error;
-use crate::transfer::names::folded;
-use crate::transfer::notes::{Notes, excerpt};
+use crate::transfer::notices::{Notes, excerpt};
 
 /// Among so many rows it is looked for.
 pub const ROWS_MAX: usize = 50;

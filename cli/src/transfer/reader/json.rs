@@ -13,14 +13,14 @@ use serde_json::value::RawValue;
 use super::encoding::Decoder;
 use super::json_array::Elements;
 use super::non_finite;
-use super::records::{Replay, records_from};
-use super::text::{Stream, Text};
+use super::replay::{Replay, records_from};
+use super::text_stream::{Stream, Text};
 use super::{Cell, Cells, Expected, Input, Outline, RawRow, Reader};
 use crate::transfer::error::Error;
-use crate::transfer::files::Format;
-use crate::transfer::lines::{LineEnd, Lines, RECORD_BYTES_MAX, Record};
-use crate::transfer::notes::Notes;
-use crate::transfer::refusal::Refusal;
+use crate::transfer::file_format::Format;
+use crate::transfer::line_reader::{LineEnd, Lines, RECORD_BYTES_MAX, Record};
+use crate::transfer::notices::Notes;
+use crate::transfer::rejection::Refusal;
 
 // Ten times the columns of the widest table.
 const KEYS_MAX: usize = 10_000;

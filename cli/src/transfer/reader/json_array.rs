@@ -4,8 +4,8 @@
 use std::io::BufRead;
 
 use crate::transfer::error::Error;
-use crate::transfer::lines::{RECORD_BYTES_MAX, Record};
-use crate::transfer::notes::excerpt;
+use crate::transfer::line_reader::{RECORD_BYTES_MAX, Record};
+use crate::transfer::notices::excerpt;
 
 /// Also takes objects that follow each other without an array, as `jq` writes them.
 pub struct Elements<R> {

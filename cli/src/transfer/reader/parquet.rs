@@ -15,11 +15,11 @@ use self::file::ParquetFile;
 use self::segment::Manifest;
 use self::types::Destination;
 use super::{Cell, Expected, Input, Outline, RawRow, Reader};
-use crate::transfer::cells::{self, Plain};
+use crate::transfer::column_names::folded;
 use crate::transfer::error::Error;
-use crate::transfer::names::folded;
-use crate::transfer::notes::Notes;
-use crate::transfer::refusal::Refusal;
+use crate::transfer::notices::Notes;
+use crate::transfer::rejection::Refusal;
+use crate::transfer::value_encoding::{self, Plain};
 
 pub struct ParquetRows {
     file: ParquetFile,
@@ -162,9 +162,9 @@ impl Reader for ParquetRows {
         let columns = self.batch.iter().zip(&self.columns);
         let values = columns
             .clone()
-            .map(|(plain, column)| cells::value_at(&plain.values, column.data_type, row));
+            .map(|(plain, column)| value_encoding::value_at(&plain.values, column.data_type, row));
         let values: Vec<_> = values.collect();
-        let shown: Vec<Json> = values.iter().map(cells::parameter_of).collect();
+        let shown: Vec<Json> = values.iter().map(value_encoding::parameter_of).collect();
         self.text = serde_json::to_string(&shown).expect("cells are JSON");
         let cells = columns
             .zip(values)

@@ -9,13 +9,13 @@ use calamine::{DataRef, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xls
 use kalam_link::{Json, Value, json};
 
 use super::header::{self, TopRow};
-use super::records::Held;
+use super::replay::Held;
 use super::{Cell, Expected, Input, Outline, RawRow, Reader};
 use crate::transfer::convert::PointIs;
 use crate::transfer::error::Error;
-use crate::transfer::lines::{RECORD_BYTES_MAX, Record};
-use crate::transfer::notes::{Notes, listed};
-use crate::transfer::refusal::Refusal;
+use crate::transfer::line_reader::{RECORD_BYTES_MAX, Record};
+use crate::transfer::notices::{Notes, listed};
+use crate::transfer::rejection::Refusal;
 
 // The texts of a workbook are in memory all at once. A full sheet of ten columns has about 400 MB.
 const UNPACKED_BYTES_MAX: u64 = 512 << 20;

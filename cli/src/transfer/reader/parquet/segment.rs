@@ -8,8 +8,8 @@ use serde::Deserialize;
 
 use super::file::ParquetFile;
 use crate::transfer::error::Error;
-use crate::transfer::files::Place;
-use crate::transfer::notes::Notes;
+use crate::transfer::file_format::Place;
+use crate::transfer::notices::Notes;
 
 /// The last column of every segment. It is not part of the table.
 pub const SEQ_COLUMN: &str = "_seq";

@@ -6,8 +6,8 @@ use kalam_link::DataType;
 use parquet::basic::{ConvertedType, LogicalType};
 
 use super::file::ParquetFile;
-use crate::transfer::cells;
 use crate::transfer::error::Error;
+use crate::transfer::value_encoding;
 
 /// Holds every unsigned 64-bit integer.
 const UNSIGNED_BIGINT: DataType = DataType::Decimal {
@@ -36,7 +36,7 @@ pub fn choose(
     let annotations = file.parquet_type(place).get_basic_info();
     let is_json = annotations.converted_type() == ConvertedType::JSON;
     let is_uuid = matches!(annotations.logical_type_ref(), Some(LogicalType::Uuid));
-    let nearest = cells::column(field).map(|column| column.data_type);
+    let nearest = value_encoding::column(field).map(|column| column.data_type);
     Ok(match (field.data_type(), destination) {
         (ArrowType::FixedSizeBinary(16), Existing(DataType::Bytes)) => nearest,
         (ArrowType::FixedSizeBinary(16), _) if is_uuid => Some(DataType::Uuid),

@@ -1,0 +1,225 @@
+//! Numbers in columns of times: what they count, and what their size says about that.
+
+use std::ops::Range;
+
+use kalam_link::DataType;
+use kalam_link::core::decimal::Decimal;
+use serde::{Deserialize, Serialize};
+
+use super::Convention;
+use super::date::without_hyphens;
+use super::number::{DecimalMark, plain_number};
+use crate::transfer::reader::Cell;
+use crate::transfer::value_encoding::text_of;
+
+pub const DAY_MICROS: i128 = 86_400_000_000;
+/// Excel's number of 1970-01-01.
+const EXCEL_DAYS_TO_1970: i128 = 25_569;
+/// Excel's number of 1900-03-01. Before it, Excel counts a leap day that never was.
+const EXCEL_DAYS_MIN: i128 = 61;
+/// 1982 to 2099 in Excel; as days since 1970 they lie after 2052.
+const EXCEL_DAYS: Range<i128> = 30_000..73_051;
+const YEARS: Range<i128> = 1_000..2_101;
+/// The years 1 to 9999.
+pub const DAYS: Range<i128> = -719_162..2_932_897;
+/// From 1973 to 2286, but microseconds up to the year 9999, and nanoseconds from there on.
+const SIZES: [(Range<i128>, TimeUnit); 4] = [
+    (100_000_000..10_000_000_000, TimeUnit::Seconds),
+    (100_000_000_000..10_000_000_000_000, TimeUnit::Milliseconds),
+    (
+        100_000_000_000_000..260_000_000_000_000_000,
+        TimeUnit::Microseconds,
+    ),
+    (
+        260_000_000_000_000_000..9_000_000_000_000_000_000,
+        TimeUnit::Nanoseconds,
+    ),
+];
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TimeUnit {
+    #[value(alias = "s")]
+    Seconds,
+    #[value(alias = "ms")]
+    Milliseconds,
+    #[value(alias = "us")]
+    Microseconds,
+    #[value(alias = "ns")]
+    Nanoseconds,
+    Days,
+    Excel,
+}
+
+impl Convention for TimeUnit {
+    const OPTION: &str = "--time-unit";
+
+    fn form(self) -> &'static str {
+        match self {
+            Self::Seconds => "seconds since 1970",
+            Self::Milliseconds => "milliseconds since 1970",
+            Self::Microseconds => "microseconds since 1970",
+            Self::Nanoseconds => "nanoseconds since 1970",
+            Self::Days => "days since 1970",
+            Self::Excel => "Excel's days",
+        }
+    }
+}
+
+impl TimeUnit {
+    pub fn of_protocol(data_type: DataType) -> Self {
+        match data_type {
+            DataType::Date => Self::Days,
+            _ => Self::Microseconds,
+        }
+    }
+
+    fn nanoseconds(self) -> i128 {
+        match self {
+            Self::Seconds => 1_000_000_000,
+            Self::Milliseconds => 1_000_000,
+            Self::Microseconds => 1_000,
+            Self::Nanoseconds => 1,
+            Self::Days | Self::Excel => DAY_MICROS * 1_000,
+        }
+    }
+}
+
+/// A number that stands for a time.
+#[derive(Clone, Copy)]
+pub struct Count {
+    number: Decimal,
+    pub origin: Origin,
+    /// The microseconds since 1970 if its digits are a date without hyphens.
+    pub as_date: Option<i64>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// Text with `+` before it, which says that it is the number of the protocol.
+    Signed,
+    /// JSON, in which exports have the numbers of the protocol.
+    Json,
+    Spreadsheet,
+    Other,
+}
+
+/// What the size of a number says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Size {
+    /// Nothing, and no unit has to be known for it.
+    Neutral,
+    Of(TimeUnit),
+    /// In the unit of the protocol it is an unusual time.
+    Unusual,
+    /// Rather a year, or a date or time of day without what stands between its parts.
+    NoCount,
+    /// Rather Excel's days.
+    Excel,
+}
+
+impl Count {
+    /// None: the cell is no number.
+    pub fn of(cell: &Cell<'_>) -> Option<Self> {
+        match cell {
+            Cell::Text(text) if text.starts_with('+') => Self::read(text, Origin::Signed),
+            Cell::Text(text) => Self::read(text.trim(), Origin::Other),
+            Cell::Number(digits) => Self::read(digits, Origin::Json),
+            Cell::Computed(number) => Self::read(&number.to_string(), Origin::Spreadsheet),
+            Cell::Typed(value) if value.data_type().is_some_and(super::is_number) => {
+                Self::read(&text_of(value)?, Origin::Other)
+            }
+            _ => None,
+        }
+    }
+
+    fn read(text: &str, origin: Origin) -> Option<Self> {
+        // Not `45,365`, which may have thousands.
+        let with_comma = || {
+            plain_number(text, DecimalMark::Comma)
+                .filter(|_| plain_number(text, DecimalMark::Point).is_none())
+        };
+        let number = text.parse().ok().or_else(|| with_comma()?.parse().ok())?;
+        Some(Self {
+            number,
+            origin,
+            as_date: without_hyphens(text),
+        })
+    }
+
+    pub fn size(&self, data_type: DataType) -> Size {
+        let (digits, one) = self.fraction();
+        let (whole, is_whole) = (digits / one, digits % one == 0);
+        let last = if data_type == DataType::Date {
+            i32::MAX.into()
+        } else {
+            i128::from(i64::MAX)
+        };
+        if digits == 0 || whole == last || whole == -last - 1 || self.origin == Origin::Signed {
+            return Size::Neutral;
+        }
+        let is_json = self.origin == Origin::Json;
+        if data_type == DataType::Time {
+            return match whole {
+                // More than a day has milliseconds.
+                86_400_000.. => Size::Of(TimeUnit::Microseconds),
+                ..100 if is_json && is_whole => Size::Unusual,
+                _ => Size::NoCount,
+            };
+        }
+        let by_size = SIZES.iter().find(|(sizes, _)| sizes.contains(&whole.abs()));
+        match (by_size.map(|(_, unit)| *unit), data_type) {
+            // Exports have these for years long before 1.
+            (Some(_), DataType::Date) if (-last..0).contains(&whole) => Size::Unusual,
+            (Some(TimeUnit::Nanoseconds), _) if whole < 0 => Size::Unusual,
+            (Some(unit), _) => Size::Of(unit),
+            _ if !is_whole || self.origin == Origin::Spreadsheet => Size::Excel,
+            (_, DataType::Date) if EXCEL_DAYS.contains(&whole) && is_json => Size::Unusual,
+            _ if EXCEL_DAYS.contains(&whole) => Size::Excel,
+            // `202401` and `31012024` are no counts of days.
+            (_, DataType::Date) if whole >= EXCEL_DAYS.end && !is_json => Size::NoCount,
+            _ if YEARS.contains(&whole) && !is_json => Size::NoCount,
+            (_, DataType::Date) if DAYS.contains(&whole) => Size::Of(TimeUnit::Days),
+            _ => Size::Unusual,
+        }
+    }
+
+    /// Since 1970, for a TIME since midnight. None: it is beyond every time.
+    pub fn nanoseconds(&self, unit: TimeUnit, data_type: DataType) -> Option<i128> {
+        let (digits, one) = self.fraction();
+        let nanoseconds = digits.checked_mul(unit.nanoseconds())?.div_euclid(one);
+        if unit != TimeUnit::Excel {
+            return Some(nanoseconds);
+        }
+        // Excel keeps milliseconds, which no fraction of a day hits exactly.
+        let (milli, day) = (TimeUnit::Milliseconds.nanoseconds(), unit.nanoseconds());
+        let rounded = nanoseconds.checked_add(milli / 2)? / milli * milli;
+        match data_type {
+            DataType::Time => Some(rounded),
+            _ => (rounded >= EXCEL_DAYS_MIN * day).then(|| rounded - EXCEL_DAYS_TO_1970 * day),
+        }
+    }
+
+    /// Numerator and denominator.
+    fn fraction(&self) -> (i128, i128) {
+        (
+            self.number.unscaled(),
+            10_i128.pow(self.number.scale().into()),
+        )
+    }
+}
+
+/// Whether an import would take this number of the protocol for something else.
+pub fn is_mistakable(number: i64, data_type: DataType) -> bool {
+    let count = Count {
+        number: Decimal::new(number.into(), 0).expect("it has 19 digits at most"),
+        origin: Origin::Json,
+        as_date: None,
+    };
+    match count.size(data_type) {
+        Size::Neutral => false,
+        Size::Unusual => without_hyphens(&number.to_string()).is_some(),
+        Size::Of(unit) => unit != TimeUnit::of_protocol(data_type),
+        Size::NoCount | Size::Excel => true,
+    }
+}

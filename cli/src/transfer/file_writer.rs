@@ -1,0 +1,215 @@
+//! Batches into a file of one of the formats.
+
+mod text;
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::SchemaRef;
+use parquet::arrow::ArrowWriter;
+use parquet::basic::{Compression, ZstdLevel};
+use parquet::file::properties::WriterProperties;
+use tempfile::NamedTempFile;
+
+use self::text::Text;
+use super::error::Error;
+use super::file_format::{CsvOptions, Format, Place};
+
+/// What the process has open already. Who gave it a file there may have written to it.
+const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
+
+/// What the bytes go to.
+pub struct Target {
+    name: String,
+    out: Out,
+}
+
+enum Out {
+    Standard(io::Stdout),
+    /// A pipe, a device or an open file: written as it is.
+    Special(File),
+    /// Takes its name when it is whole.
+    File(NamedTempFile, PathBuf),
+}
+
+impl Target {
+    pub fn open(place: &Place) -> Result<Self, Error> {
+        let name = place.to_string();
+        let out = match place {
+            Place::Standard => Ok(Out::Standard(io::stdout())),
+            Place::File(path) => Out::open(path),
+        };
+        match out {
+            Ok(out) => Ok(Self { name, out }),
+            Err(source) => Err(Error::Write { name, source }),
+        }
+    }
+
+    fn failed(&self, source: io::Error) -> Error {
+        Error::Write {
+            name: self.name.clone(),
+            source,
+        }
+    }
+
+    fn close(self) -> Result<(), Error> {
+        let Self { name, out } = self;
+        let closed = match out {
+            Out::Standard(mut out) => out.flush(),
+            Out::Special(mut file) => file.flush(),
+            Out::File(file, path) => persist(file, &path),
+        };
+        closed.map_err(|source| Error::Write { name, source })
+    }
+}
+
+impl Out {
+    fn open(path: &Path) -> io::Result<Self> {
+        let there = std::fs::metadata(path).ok();
+        let is_open = DESCRIPTORS.iter().any(|open| path.starts_with(open));
+        if is_open || there.as_ref().is_some_and(|there| !there.is_file()) {
+            return Ok(Self::Special(File::options().append(true).open(path)?));
+        }
+        // A link leads to the new file as it did to the old one.
+        let path = match there {
+            Some(_) => path.canonicalize()?,
+            None => path.to_owned(),
+        };
+        let folder = match path.parent() {
+            Some(folder) if !folder.as_os_str().is_empty() => folder,
+            _ => Path::new("."),
+        };
+        // An error that names the folder, and not a file that nobody asked for.
+        std::fs::metadata(folder)?;
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(".kalam-export-");
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::PermissionsExt as _;
+            // As the file that it replaces, or as any new one, of which the process's mask takes away what others shall
+            // not have.
+            let mode = there.map_or(0o666, |there| there.permissions().mode() & 0o777);
+            builder.permissions(std::fs::Permissions::from_mode(mode));
+        }
+        Ok(Self::File(builder.tempfile_in(folder)?, path))
+    }
+}
+
+fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
+    file.as_file().sync_data()?;
+    file.persist(path)?;
+    Ok(())
+}
+
+impl Write for Target {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.out {
+            Out::Standard(out) => out.write(bytes),
+            Out::Special(file) => file.write(bytes),
+            Out::File(file, _) => file.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match &mut self.out {
+            Out::Standard(out) => out.flush(),
+            Out::Special(file) => file.flush(),
+            Out::File(file, _) => file.flush(),
+        }
+    }
+}
+
+/// Writes batches in one format.
+pub enum Sink {
+    Text(Text),
+    Parquet {
+        name: String,
+        writer: Box<ArrowWriter<Target>>,
+    },
+}
+
+impl Sink {
+    pub fn begin(
+        target: Target,
+        schema: SchemaRef,
+        format: Format,
+        csv: &CsvOptions,
+    ) -> Result<Self, Error> {
+        if format == Format::Parquet {
+            let name = target.name.clone();
+            let compression = Compression::ZSTD(ZstdLevel::default());
+            let properties = WriterProperties::builder()
+                .set_compression(compression)
+                .build();
+            return match ArrowWriter::try_new(target, schema, Some(properties)) {
+                Ok(writer) => Ok(Self::Parquet {
+                    name,
+                    writer: Box::new(writer),
+                }),
+                Err(source) => Err(Error::WriteParquet { name, source }),
+            };
+        }
+        Text::begin(target, &schema, format, csv).map(Self::Text)
+    }
+
+    pub fn write(&mut self, batch: &RecordBatch) -> Result<(), Error> {
+        match self {
+            Self::Text(text) => text.write(batch),
+            Self::Parquet { name, writer } => {
+                writer.write(batch).map_err(|source| Error::WriteParquet {
+                    name: name.clone(),
+                    source,
+                })
+            }
+        }
+    }
+
+    pub fn finish(self) -> Result<(), Error> {
+        match self {
+            Self::Text(text) => text.finish(),
+            Self::Parquet { name, writer } => match writer.into_inner() {
+                Ok(target) => target.close(),
+                Err(source) => Err(Error::WriteParquet { name, source }),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::fd::AsRawFd as _;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_replaced_keeps_its_rights_and_its_links() {
+        let folder = tempfile::tempdir().unwrap();
+        let (file, link) = (folder.path().join("a.csv"), folder.path().join("link.csv"));
+        std::fs::write(&file, "old").unwrap();
+        std::fs::set_permissions(&file, Permissions::from_mode(0o600)).unwrap();
+        symlink("a.csv", &link).unwrap();
+        let mut target = Target::open(&Place::File(link.clone())).unwrap();
+        target.write_all(b"new").unwrap();
+        target.close().unwrap();
+        assert!(link.is_symlink());
+        assert_eq!(std::fs::read_to_string(&file).unwrap(), "new");
+        let mode = file.metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_file_that_is_open_already_is_gone_on_with() {
+        let file = NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "first\n").unwrap();
+        let descriptor = format!("/proc/self/fd/{}", file.as_file().as_raw_fd());
+        let mut target = Target::open(&Place::File(descriptor.into())).unwrap();
+        target.write_all(b"second\n").unwrap();
+        target.close().unwrap();
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(text, "first\nsecond\n");
+    }
+}

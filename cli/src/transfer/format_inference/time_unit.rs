@@ -1,0 +1,122 @@
+//! What the numbers in a column of times count.
+
+use kalam_link::DataType;
+
+use super::Whole;
+use super::candidates::{Question, Witness};
+use crate::transfer::convert::{Convention as _, Count, Origin, Size, TimeUnit};
+use crate::transfer::input_options::word_for;
+use crate::transfer::notices::Notes;
+
+pub struct Units {
+    data_type: DataType,
+    /// Then a number of no unit is a fault of its row, not of the column.
+    pub has_written_times: bool,
+    /// The first number of each size.
+    sizes: Vec<(Size, Witness)>,
+    /// As long as all numbers may come from an export.
+    may_be_export: bool,
+}
+
+impl Units {
+    pub fn new(data_type: DataType) -> Self {
+        Self {
+            data_type,
+            has_written_times: false,
+            sizes: Vec::new(),
+            may_be_export: true,
+        }
+    }
+
+    pub fn see(&mut self, count: Count, witness: impl Fn() -> Witness) {
+        let size = count.size(self.data_type);
+        if size == Size::Neutral || (count.as_date.is_some() && self.data_type != DataType::Time) {
+            return;
+        }
+        self.may_be_export &= count.origin == Origin::Json;
+        if self.first(size).is_none() {
+            self.sizes.push((size, witness()));
+        }
+    }
+
+    /// Says what it takes. None: there are no numbers, or they are refused.
+    pub fn decide(
+        &mut self,
+        whole: Option<Whole>,
+        column: &str,
+        notes: &mut Notes,
+    ) -> Result<Option<TimeUnit>, Question> {
+        let data_type = self.data_type;
+        let usual = TimeUnit::of_protocol(data_type);
+        let ask = |value: &Witness| Question::NoUnit {
+            value: value.clone(),
+            data_type,
+        };
+        let units: Vec<_> = self.units().collect();
+        let no_count = match units[..] {
+            [] => self.first(Size::Excel).or(self.first(Size::NoCount)),
+            // Excel's days before 1982 pass for days since 1970.
+            [(TimeUnit::Days, _)] => self.first(Size::Excel),
+            _ => None,
+        };
+        if let Some(value) = no_count {
+            return if self.has_written_times {
+                Ok(None)
+            } else {
+                Err(ask(value))
+            };
+        }
+        let doubtful = match (&units[..], self.first(Size::Unusual)) {
+            ([], None) => return Ok(None),
+            ([], Some(value)) if whole.is_none() && data_type != DataType::Date => {
+                return Err(ask(value));
+            }
+            ([] | [(TimeUnit::Days, _)], Some(value)) => value,
+            ([(TimeUnit::Days, value)], _) if !self.may_be_export => value,
+            ([(unit, _)], _) if *unit == usual => return Ok(Some(usual)),
+            ([(unit, _)], _) => {
+                notes.note(format_args!("{column}: {}", unit.form()));
+                // The rows of a pipe are stored so: microseconds must not win later.
+                self.may_be_export = false;
+                return Ok(Some(*unit));
+            }
+            // An export that has times in the first months of 1970 beside others.
+            ([first, second, ..], _)
+                if self.may_be_export && self.first(Size::Of(usual)).is_some() =>
+            {
+                if first.0 == usual {
+                    &second.1
+                } else {
+                    &first.1
+                }
+            }
+            ([first, second, ..], _) => return Err(Question::mixed(first, second)),
+        };
+        let start = if data_type == DataType::Time {
+            "midnight"
+        } else {
+            "1970"
+        };
+        notes.warn(format_args!(
+            "{column}: {doubtful} is read as {} since {start}; --time-unit names another unit, such as excel",
+            word_for(&usual)
+        ));
+        Ok(Some(usual))
+    }
+
+    pub fn is_certain(&self) -> bool {
+        self.units().any(|(unit, _)| unit != TimeUnit::Days)
+    }
+
+    fn units(&self) -> impl Iterator<Item = (TimeUnit, Witness)> {
+        self.sizes.iter().filter_map(|(size, witness)| match size {
+            Size::Of(unit) => Some((*unit, witness.clone())),
+            _ => None,
+        })
+    }
+
+    fn first(&self, size: Size) -> Option<&Witness> {
+        let found = self.sizes.iter().find(|(own, _)| *own == size);
+        found.map(|(_, witness)| witness)
+    }
+}

@@ -1,0 +1,22 @@
+//! Drops the table of a failed `--create`, so that the same command can be run again.
+
+use indicatif::ProgressBar;
+use kalam_link::Client;
+
+use crate::transfer::notices::Notes;
+
+/// The name of the table that this run created, for as long as a failure should drop it.
+pub type NewTable = Option<String>;
+
+/// Only warns if the table cannot be dropped, because the import's own error matters more.
+pub async fn drop_table(name: &str, client: &Client, bar: &ProgressBar) {
+    let mut notes = Notes::new(bar.clone());
+    match client.query(format!("DROP TABLE {name}"), &[]).await {
+        Ok(_) => notes.note(format_args!(
+            "dropped the new table {name}, because the import did not succeed"
+        )),
+        Err(error) => notes.warn(format_args!(
+            "the new table {name} could not be dropped: {error}"
+        )),
+    }
+}

@@ -1,0 +1,240 @@
+//! What comes before the first row is sent: the survey of the input, the table, and the state to begin with.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use indicatif::ProgressBar;
+use kalam_link::{Client, ErrorCode};
+use tokio::sync::oneshot;
+
+use super::Args;
+use super::drop_new_table::NewTable;
+use crate::transfer::column_mapping::Mapping;
+use crate::transfer::error::Error;
+use crate::transfer::file_format::{CsvOptions, Place};
+use crate::transfer::insert_batches::rows_that_fit;
+use crate::transfer::notices::Notes;
+use crate::transfer::reader::{Expected, Input};
+use crate::transfer::row_source::Source;
+use crate::transfer::schema_inference;
+use crate::transfer::state_file::{self, Plan, State, now_ms};
+use crate::transfer::target_table::{Table, table_name};
+
+const SPINNER_STEP: Duration = Duration::from_millis(200);
+// How long a server remembers request ids unless its settings say otherwise.
+const REQUEST_HOURS: u64 = 24;
+
+pub struct Begun {
+    pub source: Source,
+    pub table: Table,
+    pub state: State,
+    /// None: the input is a pipe.
+    pub state_path: Option<PathBuf>,
+}
+
+pub async fn begin(
+    args: &Args,
+    input: Input,
+    client: &Client,
+    bar: &ProgressBar,
+    new_table: &mut NewTable,
+) -> Result<Begun, Error> {
+    let mut notes = Notes::new(bar.clone());
+    let name = table_name(args.namespace.as_deref(), &args.into)?;
+    let file = state_file::Input::of(&input.place)?;
+    let (resumed, state_path) = match (&input.place, &file) {
+        (Place::File(path), Some(file)) => {
+            let path = args
+                .state
+                .clone()
+                .unwrap_or_else(|| state_file::path_beside(path));
+            (
+                state_to_resume(args, &name, file, &path, &mut notes)?,
+                Some(path),
+            )
+        }
+        _ if args.resume || args.state.is_some() => return Err(Error::ResumeFromPipe),
+        _ => (None, None),
+    };
+    let (mut source, table) = match args.create {
+        true => into_new_table(args, name, input, client, notes, new_table).await?,
+        false => into_table(args, name, input, client, notes).await?,
+    };
+    let mut plan = plan(args, &source, &table, file.unwrap_or_default());
+    let Some((mut state, path)) = resumed.zip(state_path.as_ref()) else {
+        return Ok(Begun {
+            source,
+            table,
+            state: State::new(plan)?,
+            state_path,
+        });
+    };
+    if state.plan.reading.is_none() {
+        // Any options go: they may be needed to answer a question that was not asked then.
+        plan.reading = None;
+        for converter in &mut source.columns.converters {
+            converter.keeps_numbers = true;
+        }
+    }
+    state.check(&plan, path)?;
+    state.ids_forgotten |= are_ids_forgotten(&state, client).await;
+    Ok(Begun {
+        source,
+        table,
+        state,
+        state_path,
+    })
+}
+
+/// None: the import is a new one.
+fn state_to_resume(
+    args: &Args,
+    table: &str,
+    file: &state_file::Input,
+    path: &Path,
+    notes: &mut Notes,
+) -> Result<Option<State>, Error> {
+    let source_name = args.file.display().to_string();
+    match (State::load(path)?, args.resume) {
+        (None, true) => Err(Error::NothingToResume {
+            state: path.to_owned(),
+        }),
+        (Some(state), false) if state.plan.input == *file || state.plan.table != table => {
+            Err(Error::BrokenOffBefore {
+                source_name,
+                rows: state.rows,
+                line: state.last_line,
+                state: path.to_owned(),
+            })
+        }
+        (
+            Some(State {
+                rows, last_line, ..
+            }),
+            false,
+        ) => {
+            notes.warn(format_args!(
+                "{source_name} has changed since an import of it was broken off ({rows} rows are in, up to line {last_line}): this one begins anew"
+            ));
+            Ok(None)
+        }
+        (state, _) => Ok(state),
+    }
+}
+
+async fn into_table(
+    args: &Args,
+    name: String,
+    input: Input,
+    client: &Client,
+    mut notes: Notes,
+) -> Result<(Source, Table), Error> {
+    let table = Table::load(client, name)
+        .await
+        .map_err(with_hint_to_create)?;
+    // Fails before a long survey does.
+    table.conflict_clause(&[], args.sending.on_conflict)?;
+    let mapping = Mapping::new(&table.columns, table.choose(&args.columns)?);
+    let step_rows = Some(args.sending.batch_rows as usize);
+    let source = on_own_thread(spinner(&input, &notes), move || {
+        let reader = input.open(Expected::Columns(&mapping.fields), &mut notes)?;
+        Source::open(input, reader, mapping, step_rows, notes)
+    });
+    Ok((source.await?, table))
+}
+
+fn with_hint_to_create(mut failure: Error) -> Error {
+    if let Error::Link(kalam_link::Error::Server { error, .. }) = &mut failure
+        && error.code == ErrorCode::TableNotFound
+    {
+        error
+            .hint
+            .get_or_insert_with(|| "--create makes it from the file".into());
+    }
+    failure
+}
+
+async fn into_new_table(
+    args: &Args,
+    name: String,
+    input: Input,
+    client: &Client,
+    notes: Notes,
+    new_table: &mut NewTable,
+) -> Result<(Source, Table), Error> {
+    if !args.resume && Table::load(client, name.clone()).await.is_ok() {
+        return Err(Error::TableExists { name });
+    }
+    let (table, key) = (name.clone(), args.key.clone());
+    let opened = on_own_thread(spinner(&input, &notes), move || {
+        schema_inference::open(input, &table, &key, notes)
+    });
+    let (mut source, statement) = opened.await?;
+    if !args.resume {
+        source.notes.say(statement.clone());
+        client.query(statement, &[]).await?;
+        *new_table = Some(name.clone());
+    }
+    Ok((source, Table::load(client, name).await?))
+}
+
+/// Not for standard input, where it would write over what somebody types.
+fn spinner(input: &Input, notes: &Notes) -> ProgressBar {
+    match input.place {
+        Place::Standard => ProgressBar::hidden(),
+        Place::File(_) => notes.bar.clone(),
+    }
+}
+
+/// After Ctrl-C nobody waits for the thread: it may hang on an input that says nothing more.
+async fn on_own_thread<T: Send + 'static>(
+    spinner: ProgressBar,
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let (done, mut outcome) = oneshot::channel();
+    std::thread::spawn(move || done.send(work()).is_ok());
+    loop {
+        match tokio::time::timeout(SPINNER_STEP, &mut outcome).await {
+            Ok(outcome) => return outcome.map_err(|_| Error::ReaderGone)?,
+            Err(_) => spinner.tick(),
+        }
+    }
+}
+
+fn plan(args: &Args, source: &Source, table: &Table, input: state_file::Input) -> Plan {
+    let columns = source.columns.filled().take(source.columns.leading);
+    let format = source.input.format;
+    let delimiter = source
+        .outline
+        .delimiter
+        .or(Some(args.csv.delimiter_byte(format).into()));
+    Plan {
+        server: table.server.clone(),
+        user: table.user.clone(),
+        table: table.name.clone(),
+        batch_rows: (args.sending.batch_rows as usize).min(rows_that_fit(columns.len())),
+        columns: columns.map(|field| field.name.clone()).collect(),
+        format,
+        csv: CsvOptions {
+            delimiter,
+            ..args.csv.clone()
+        },
+        reading: Some(args.reading.clone()),
+        on_conflict: args.sending.on_conflict,
+        input,
+    }
+}
+
+/// Only administrators see the setting; for others the usual one counts.
+async fn are_ids_forgotten(state: &State, client: &Client) -> bool {
+    let sql = "SELECT value FROM system.settings WHERE name = 'retention.request_hours'";
+    let answer = client.query(sql, &[]).await.ok();
+    let cell = answer.and_then(|answer| {
+        let rows = answer.results.into_iter().next()?.rows?;
+        rows.into_iter().next()?.into_iter().next()
+    });
+    let hours = cell.and_then(|cell| cell.as_str()?.parse().ok());
+    let hours: u64 = hours.unwrap_or(REQUEST_HOURS);
+    let age = Duration::from_millis(now_ms().saturating_sub(state.saved_ms));
+    age >= Duration::from_secs(hours.saturating_mul(3600))
+}

@@ -1,0 +1,103 @@
+//! What users can say about an input where the input itself does not show it.
+
+use std::str::FromStr;
+
+use clap::ValueEnum;
+use encoding_rs::Encoding;
+use serde::{Deserialize, Serialize};
+
+use super::convert::{DateOrder, DecimalMark, TimeUnit};
+use super::error::Error;
+use super::file_format::Format;
+
+/// How an input is read.
+#[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[command(next_help_heading = "Reading (by default as the file shows it)")]
+pub struct ReadOptions {
+    /// Encoding of the text: utf-8, utf-16le, windows-1252, shift_jis, …
+    #[arg(long, value_name = "NAME")]
+    pub encoding: Option<String>,
+    /// How many lines stand above the header
+    #[arg(long, value_name = "N")]
+    pub skip_lines: Option<u64>,
+    /// The sheet of a workbook [default: the first]
+    #[arg(long, value_name = "NAME")]
+    pub sheet: Option<String>,
+    /// What stands before a fraction: point or comma
+    #[arg(long, value_name = "[COLUMN=]MARK", value_delimiter = ',')]
+    pub decimal: Vec<ForColumn<DecimalMark>>,
+    /// Order of day, month and year in dates like 03/04/2024: dmy, mdy or ymd
+    #[arg(long, value_name = "[COLUMN=]ORDER", value_delimiter = ',')]
+    pub date_order: Vec<ForColumn<DateOrder>>,
+    /// What numbers in columns of times count: seconds, milliseconds, microseconds, nanoseconds, days or excel
+    #[arg(long, value_name = "[COLUMN=]UNIT", value_delimiter = ',')]
+    pub time_unit: Vec<ForColumn<TimeUnit>>,
+}
+
+impl ReadOptions {
+    /// Refuses the options that mean nothing for `format`.
+    pub fn check(&self, format: Format) -> Result<(), Error> {
+        let is_workbook = format == Format::Xlsx;
+        let option = if self.sheet.is_some() && !is_workbook {
+            "--sheet"
+        } else if self.encoding.is_some() && (is_workbook || format == Format::Parquet) {
+            "--encoding"
+        } else if self.skip_lines.is_some() && !is_workbook && !format.is_delimited() {
+            "--skip-lines"
+        } else {
+            return Ok(());
+        };
+        Err(Error::NotForFormat { option, format })
+    }
+
+    pub fn encoding(&self) -> Result<Option<&'static Encoding>, Error> {
+        let known = |name: &String| {
+            Encoding::for_label_no_replacement(name.as_bytes())
+                .ok_or_else(|| Error::UnknownEncoding { name: name.clone() })
+        };
+        self.encoding.as_ref().map(known).transpose()
+    }
+}
+
+/// The value of an option for one column, or for all.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForColumn<T> {
+    pub column: Option<String>,
+    pub value: T,
+}
+
+impl<T> ForColumn<T> {
+    pub fn names(&self, column: &str) -> bool {
+        let own = self.column.as_ref();
+        own.is_some_and(|own| own.eq_ignore_ascii_case(column))
+    }
+}
+
+impl<T: ValueEnum> FromStr for ForColumn<T> {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        let (column, word) = match text.split_once('=') {
+            Some((column, word)) => (Some(column.trim().to_owned()), word),
+            None => (None, text),
+        };
+        let value = T::from_str(word.trim(), true).map_err(|_| Error::UnknownValue {
+            value: word.to_owned(),
+            known: T::value_variants().iter().map(word_for).collect(),
+        })?;
+        Ok(Self { column, value })
+    }
+}
+
+/// What is given for this column, else for all.
+pub fn given_for<T: Copy>(given: &[ForColumn<T>], column: &str) -> Option<T> {
+    let own = given.iter().rfind(|given| given.names(column));
+    let for_all = || given.iter().rfind(|given| given.column.is_none());
+    own.or_else(for_all).map(|given| given.value)
+}
+
+/// As it is typed after its option.
+pub fn word_for(value: &impl ValueEnum) -> String {
+    let word = value.to_possible_value().expect("no value is hidden");
+    word.get_name().to_owned()
+}

@@ -1,0 +1,179 @@
+//! Records that can be read again: a file is opened once more, and what came from a pipe is held in a temporary file.
+
+use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
+
+use tempfile::SpooledTempFile;
+
+use super::Input;
+use super::text_stream::{Stream, Text};
+use crate::transfer::error::Error;
+use crate::transfer::line_reader::Record;
+
+const HELD_IN_MEMORY_BYTES_MAX: usize = 8 << 20;
+const HELD_BYTES_MAX: u64 = 1 << 30;
+
+pub type Records = Box<dyn Iterator<Item = Result<Record, Error>> + Send>;
+
+/// What `next` gives, up to its first `None`.
+pub fn records_from(
+    mut next: impl FnMut() -> Result<Option<Record>, Error> + Send + 'static,
+) -> Records {
+    Box::new(std::iter::from_fn(move || next().transpose()).fuse())
+}
+
+pub struct Replay {
+    records: Records,
+    way_back: WayBack,
+}
+
+enum WayBack {
+    Reopen(Box<dyn Fn() -> Result<Records, Error> + Send>),
+    Hold(Held),
+}
+
+impl Replay {
+    /// `text` is `input`, opened; `cut` makes records of it.
+    pub fn new(
+        input: &Input,
+        text: Text,
+        cut: impl Fn(Stream) -> Records + Send + 'static,
+    ) -> Self {
+        let records = cut(text.bytes.into_stream());
+        let input = input.clone();
+        let reopen = move || Ok(cut(Text::open(&input)?.bytes.into_stream()));
+        let way_back = match text.length {
+            Some(_) => WayBack::Reopen(Box::new(reopen)),
+            None => WayBack::Hold(Held::default()),
+        };
+        Self { records, way_back }
+    }
+
+    pub fn next(&mut self) -> Result<Option<Record>, Error> {
+        let WayBack::Hold(held) = &mut self.way_back else {
+            return self.records.next().transpose();
+        };
+        if let Some(record) = held.next()? {
+            return Ok(Some(record));
+        }
+        let record = self.records.next().transpose()?;
+        if let Some(record) = &record {
+            held.push(record)?;
+        }
+        Ok(record)
+    }
+
+    pub fn rewind(&mut self) -> Result<(), Error> {
+        match &mut self.way_back {
+            WayBack::Reopen(reopen) => self.records = reopen()?,
+            WayBack::Hold(held) => held.rewind()?,
+        }
+        Ok(())
+    }
+
+    pub fn release(&mut self) {
+        if let WayBack::Hold(held) = &mut self.way_back {
+            *held = Held::default();
+        }
+    }
+}
+
+/// Records that are written once and read any number of times.
+pub struct Held {
+    /// Stands at the first unread record, or at its end.
+    file: BufWriter<BufferedReads>,
+    bytes: u64,
+    records: u64,
+    unread: u64,
+}
+
+impl Default for Held {
+    fn default() -> Self {
+        let file = BufReader::new(SpooledTempFile::new(HELD_IN_MEMORY_BYTES_MAX));
+        Self {
+            file: BufWriter::new(BufferedReads(file)),
+            bytes: 0,
+            records: 0,
+            unread: 0,
+        }
+    }
+}
+
+impl Held {
+    /// Only while none is unread.
+    pub fn push(&mut self, record: &Record) -> Result<(), Error> {
+        let (line, length) = (record.line, record.bytes.len() as u64);
+        for part in [
+            &line.to_le_bytes()[..],
+            &length.to_le_bytes(),
+            &record.bytes,
+        ] {
+            self.bytes += part.len() as u64;
+            self.file.write_all(part).map_err(Error::Hold)?;
+        }
+        self.records += 1;
+        match self.bytes > HELD_BYTES_MAX {
+            true => Err(Error::TooMuchToHold {
+                line,
+                bytes_max: HELD_BYTES_MAX,
+            }),
+            false => Ok(()),
+        }
+    }
+
+    pub fn rewind(&mut self) -> Result<(), Error> {
+        self.unread = self.records;
+        self.file.flush().map_err(Error::Hold)?;
+        self.file.get_mut().0.rewind().map_err(Error::Hold)
+    }
+
+    pub fn next(&mut self) -> Result<Option<Record>, Error> {
+        if self.unread == 0 {
+            return Ok(None);
+        }
+        self.unread -= 1;
+        self.read().map(Some).map_err(Error::Hold)
+    }
+
+    fn read(&mut self) -> io::Result<Record> {
+        let file = &mut self.file.get_mut().0;
+        let mut numbers = [[0; size_of::<u64>()]; 2];
+        file.read_exact(numbers.as_flattened_mut())?;
+        let [line, length] = numbers.map(u64::from_le_bytes);
+        let mut bytes = vec![0; length as usize];
+        file.read_exact(&mut bytes)?;
+        Ok(Record { line, bytes })
+    }
+}
+
+/// A file that is read through a buffer, and written to when all of it is read.
+struct BufferedReads(BufReader<SpooledTempFile>);
+
+impl io::Write for BufferedReads {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.get_mut().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.get_mut().flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_records_are_read_again_and_added_to_in_memory_and_on_disk() {
+        let record = |line: u64| Record {
+            line,
+            bytes: vec![line as u8; HELD_IN_MEMORY_BYTES_MAX / 3],
+        };
+        let mut held = Held::default();
+        for last in 1..=5 {
+            held.push(&record(last)).unwrap();
+            held.rewind().unwrap();
+            let read = std::iter::from_fn(|| held.next().unwrap());
+            assert!(read.eq((1..=last).map(record)));
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The bytes of a file or pipe as text: unpacked, without a byte order mark, and in UTF-8 where the encoding is known from
+//! the start.
+
+use std::io::{self, BufReader, Chain, Cursor, Read, Seek as _};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+use super::{Input, Watch};
+use crate::transfer::error::Error;
+use crate::transfer::file_format::Place;
+
+const READ_BUFFER_BYTES: usize = 256 << 10;
+/// How far one looks ahead for a header.
+const HEAD_BYTES_MAX: usize = 1 << 20;
+const SIGNATURE_BYTES: usize = 4;
+const GZIP: &[u8] = b"\x1f\x8b";
+const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
+const NO_TEXT: [(&[u8], &str); 4] = [
+    (b"PK\x03\x04", "a workbook or a zip archive"),
+    (b"\xd0\xcf\x11\xe0", "a workbook of Excel 97"),
+    (b"\xfd7zX", "packed with xz"),
+    (b"BZh9", "packed with bzip2"),
+];
+
+type Bytes = Box<dyn Read + Send>;
+pub type Stream = BufReader<Chain<Cursor<Vec<u8>>, Bytes>>;
+
+pub struct Text {
+    pub bytes: Lookahead,
+    /// Of the file. None: a pipe.
+    pub length: Option<u64>,
+    /// The one that is given, or that the first bytes show.
+    pub encoding: Option<&'static Encoding>,
+}
+
+impl Text {
+    pub fn open(input: &Input) -> Result<Self, Error> {
+        let unreadable = |source| input.unreadable(source);
+        let (inner, length) = open_place(&input.place).map_err(unreadable)?;
+        input.watch.position.store(0, Ordering::Relaxed);
+        let watch = Arc::clone(&input.watch);
+        let mut bytes = unpacked(Lookahead::new(Counted { inner, watch })).map_err(unreadable)?;
+        let signature = bytes.signature().map_err(unreadable)?;
+        if let Some((_, kind)) = NO_TEXT.iter().find(|(own, _)| signature.starts_with(own)) {
+            let name = input.place.to_string();
+            return Err(Error::NotText { name, kind });
+        }
+        let (marked, mark_bytes) = Encoding::for_bom(signature).unzip();
+        let encoding = marked.or(input.options.encoding()?).or(match signature {
+            [1..=255, 0, _, 0, ..] => Some(UTF_16LE),
+            [0, 1..=255, 0, _, ..] => Some(UTF_16BE),
+            _ => None,
+        });
+        bytes.head.drain(..mark_bytes.unwrap_or(0));
+        if encoding.is_some_and(|encoding| encoding != UTF_8) {
+            let mut decoder = DecodeReaderBytesBuilder::new();
+            bytes = Lookahead::new(decoder.encoding(encoding).build(bytes.into_stream()));
+        }
+        Ok(Self {
+            bytes,
+            length,
+            encoding,
+        })
+    }
+}
+
+fn open_place(place: &Place) -> io::Result<(Bytes, Option<u64>)> {
+    let Place::File(path) = place else {
+        return Ok((Box::new(io::stdin()), None));
+    };
+    let mut file = std::fs::File::open(path)?;
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
+        return Ok((Box::new(file), None));
+    }
+    // On some systems `/dev/stdin` opens where the last reader stopped.
+    file.rewind()?;
+    Ok((Box::new(file), Some(metadata.len())))
+}
+
+fn unpacked(mut bytes: Lookahead) -> io::Result<Lookahead> {
+    let signature = bytes.signature()?;
+    Ok(if signature.starts_with(GZIP) {
+        Lookahead::new(flate2::bufread::MultiGzDecoder::new(bytes.into_stream()))
+    } else if signature.starts_with(ZSTD) {
+        Lookahead::new(zstd::Decoder::with_buffer(bytes.into_stream())?)
+    } else {
+        bytes
+    })
+}
+
+/// Bytes whose beginning can be looked at before they are read.
+pub struct Lookahead {
+    head: Vec<u8>,
+    /// None: it has ended. A terminal says so only once.
+    rest: Option<Bytes>,
+}
+
+impl Lookahead {
+    fn new(bytes: impl Read + Send + 'static) -> Self {
+        Self {
+            head: Vec::new(),
+            rest: Some(Box::new(bytes)),
+        }
+    }
+
+    fn signature(&mut self) -> io::Result<&[u8]> {
+        self.until(|head| head.len() >= SIGNATURE_BYTES)
+    }
+
+    /// The beginning, with at least so many lines if there are that many.
+    pub fn lines(&mut self, lines: usize) -> io::Result<&[u8]> {
+        self.until(|head| {
+            let count = |end: u8| head.iter().filter(|byte| **byte == end).take(lines).count();
+            count(b'\n').max(count(b'\r')) == lines
+        })
+    }
+
+    /// Waits for no more of a pipe than is enough.
+    pub fn until(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<&[u8]> {
+        let mut buffer = vec![0; READ_BUFFER_BYTES];
+        while let Some(rest) = &mut self.rest
+            && self.head.len() < HEAD_BYTES_MAX
+            && !is_enough(&self.head)
+        {
+            match rest.read(&mut buffer)? {
+                0 => self.rest = None,
+                read => self.head.extend_from_slice(&buffer[..read]),
+            }
+        }
+        Ok(&self.head)
+    }
+
+    pub fn into_stream(self) -> Stream {
+        let rest = self.rest.unwrap_or_else(|| Box::new(io::empty()));
+        BufReader::with_capacity(READ_BUFFER_BYTES, Cursor::new(self.head).chain(rest))
+    }
+}
+
+/// Counts the bytes that were read.
+struct Counted {
+    inner: Bytes,
+    watch: Arc<Watch>,
+}
+
+impl Read for Counted {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.inner.read(buffer)?;
+        self.watch
+            .position
+            .fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+}

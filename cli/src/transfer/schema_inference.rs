@@ -1,0 +1,183 @@
+//! `kalam import --create`: the columns of a new table, from all rows of the input.
+
+mod column_type;
+
+use std::collections::HashSet;
+
+use kalam_link::{DataType, Field};
+
+use self::column_type::Guess;
+use super::column_mapping::Mapping;
+use super::column_names::{column_name, folded};
+use super::convert::{is_number, is_time};
+use super::error::Error;
+use super::input_options::ReadOptions;
+use super::notices::Notes;
+use super::reader::{Expected, Input, Reader};
+use super::row_source::Source;
+use super::target_table::quoted;
+
+// The server's limit.
+const COLUMNS_MAX: usize = 1_000;
+
+/// A column of the input that gets one in the table.
+struct NewColumn {
+    /// In the input.
+    place: usize,
+    header: String,
+    name: String,
+}
+
+/// The input, and the statement that makes `table` for it.
+pub fn open(
+    input: Input,
+    table: &str,
+    key: &[String],
+    mut notes: Notes,
+) -> Result<(Source, String), Error> {
+    let mut reader = input.open(Expected::New(&input.columns), &mut notes)?;
+    let types = reader.outline().types;
+    let guesses = match types.is_empty() {
+        true => guess_types(&mut *reader, &input, &mut notes)?,
+        false => vec![Guess::default(); reader.names().len()],
+    };
+    let columns = new_columns(reader.names(), &guesses, &input)?;
+    let key = key
+        .iter()
+        .map(|name| Ok(quoted(&columns[find(&columns, name)?].name)));
+    let key = key.collect::<Result<Vec<_>, Error>>()?;
+    let mut targets = vec![None; guesses.len()];
+    let mut fields = Vec::new();
+    for (index, NewColumn { place, name, .. }) in columns.iter().enumerate() {
+        targets[*place] = Some(index);
+        let found = types
+            .get(place)
+            .copied()
+            .unwrap_or_else(|| guesses[*place].kind());
+        let data_type = with_options(found, name, &input.options);
+        fields.push(Field {
+            name: name.clone(),
+            data_type,
+            index,
+            flags: Vec::new(),
+        });
+    }
+    let mut source = Source::open(input, reader, Mapping::fixed(fields, targets), None, notes)?;
+    source.columns.skips_blank_rows = true;
+    let mut lines = Vec::new();
+    for (column, converter) in columns.iter().zip(&mut source.columns.converters) {
+        if types.is_empty() && is_number(converter.data_type) {
+            converter.data_type = guesses[column.place].number_type(converter.form.mark);
+        }
+        lines.push(format!("{} {}", quoted(&column.name), converter.data_type));
+    }
+    if key.is_empty() {
+        let name = column_name("row_id", 0, |name| {
+            columns.iter().any(|column| column.name == name)
+        });
+        lines.insert(
+            0,
+            format!(
+                "{} BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID()",
+                quoted(&name)
+            ),
+        );
+    } else {
+        lines.push(format!("PRIMARY KEY ({})", key.join(", ")));
+    }
+    Ok((
+        source,
+        format!("CREATE USER TABLE {table} (\n  {}\n);", lines.join(",\n  ")),
+    ))
+}
+
+/// One for each column of the input.
+fn guess_types(
+    reader: &mut dyn Reader,
+    input: &Input,
+    notes: &mut Notes,
+) -> Result<Vec<Guess>, Error> {
+    let mut guesses = vec![Guess::default(); reader.names().len()];
+    while let Some(row) = reader.next()? {
+        input.watch.check()?;
+        guesses.resize_with(row.names.len(), Guess::default);
+        for (place, cell) in row.cells.into_iter().flatten() {
+            if input.csv.null.is_empty() || cell.text() != input.csv.null {
+                guesses[place].see(&cell, input.format);
+            }
+        }
+    }
+    reader.rewind(notes)?;
+    Ok(guesses)
+}
+
+/// Those of `--columns`, else all that have a name or a value.
+fn new_columns(
+    headers: &[String],
+    guesses: &[Guess],
+    input: &Input,
+) -> Result<Vec<NewColumn>, Error> {
+    let mut taken = HashSet::new();
+    let mut columns = Vec::new();
+    for (place, header) in headers.iter().enumerate() {
+        let is_chosen = |name: &String| folded(name) == folded(header);
+        let is_wanted = match input.columns.is_empty() {
+            true => !header.is_empty() || guesses[place].has_values(),
+            false => input.columns.iter().any(is_chosen),
+        };
+        if !is_wanted {
+            continue;
+        }
+        if columns.len() == COLUMNS_MAX {
+            return Err(Error::TooManyColumns {
+                columns_max: COLUMNS_MAX,
+            });
+        }
+        let name = column_name(header, place + 1, |name| taken.contains(name));
+        taken.insert(name.clone());
+        columns.push(NewColumn {
+            place,
+            header: header.clone(),
+            name,
+        });
+    }
+    for name in &input.columns {
+        find(&columns, name)?;
+    }
+    match columns.is_empty() {
+        true => Err(Error::Empty {
+            name: input.place.to_string(),
+        }),
+        false => Ok(columns),
+    }
+}
+
+/// By its header, or by the name that it gets.
+fn find(columns: &[NewColumn], name: &str) -> Result<usize, Error> {
+    let by_header = columns.iter().position(|column| column.header == name);
+    let by_name = || columns.iter().position(|column| column.name == name);
+    let loosely = || {
+        columns
+            .iter()
+            .position(|column| folded(&column.header) == folded(name))
+    };
+    by_header
+        .or_else(by_name)
+        .or_else(loosely)
+        .ok_or_else(|| Error::NotInInput {
+            column: name.to_owned(),
+        })
+}
+
+/// A column has times if an option for times names it.
+fn with_options(found: DataType, name: &str, options: &ReadOptions) -> DataType {
+    if is_time(found) {
+        found
+    } else if options.time_unit.iter().any(|given| given.names(name)) {
+        DataType::Timestamp
+    } else if options.date_order.iter().any(|given| given.names(name)) {
+        DataType::Date
+    } else {
+        found
+    }
+}

@@ -1,0 +1,198 @@
+//! The type that holds every value of a column. In doubt it is TEXT, which loses nothing.
+
+use std::net::Ipv4Addr;
+
+use kalam_link::core::cell::parse_uuid;
+use kalam_link::core::decimal::Decimal;
+use kalam_link::{DataType, Value};
+
+use crate::transfer::convert::date::Written;
+use crate::transfer::convert::number::{not_finite, plain_number};
+use crate::transfer::convert::{Convention as _, DecimalMark, is_among};
+use crate::transfer::file_format::Format;
+use crate::transfer::reader::Cell;
+
+/// Leaves room for the rows that come later.
+const PRECISION_MIN: u8 = 18;
+/// The most that the text of a DOUBLE has.
+const DOUBLE_DIGITS: u8 = 17;
+
+#[derive(Clone, Default)]
+pub struct Guess {
+    /// None: there was no value yet. DOUBLE stands for all numbers.
+    kind: Option<DataType>,
+    /// Of the numbers with a decimal point, and with a decimal comma.
+    digits: [Digits; 2],
+    /// False while every number came from a text cell of a workbook. Such a column is text.
+    has_number: bool,
+}
+
+/// The most that a number has.
+#[derive(Clone, Copy, Default)]
+struct Digits {
+    whole: u8,
+    scale: u8,
+    exceeds_bigint: bool,
+    exceeds_double: bool,
+    /// With an exponent, or not finite.
+    has_float: bool,
+    /// There is one that is no number with this mark, or too long for every type.
+    has_unfit: bool,
+}
+
+impl Guess {
+    pub fn see(&mut self, cell: &Cell<'_>, format: Format) {
+        if self.kind == Some(DataType::Text) || cell.is_blank() {
+            return;
+        }
+        let kind = match cell {
+            Cell::Text(text) if format.is_json() => kind_of_json_string(text.trim()),
+            Cell::Text(text) => self.kind_of_text(text.trim()),
+            Cell::Number(_) | Cell::Computed(_) => {
+                let plain = cell.text();
+                self.digits
+                    .iter_mut()
+                    .for_each(|digits| digits.see(Some(&plain)));
+                // Among values that are not numbers, NaN marks a missing value.
+                if matches!(cell, Cell::Number("NaN")) {
+                    return;
+                }
+                DataType::Double
+            }
+            Cell::Nested(_) => DataType::Json,
+            Cell::Typed(Value::Boolean(_)) => DataType::Boolean,
+            // Its row is refused.
+            Cell::Failed(_) => return,
+            _ => DataType::Text,
+        };
+        self.has_number |= format != Format::Xlsx || matches!(cell, Cell::Computed(_));
+        self.kind = Some(match (self.kind.unwrap_or(kind), kind) {
+            (before, _) if before == kind => kind,
+            (DataType::Date, time @ (DataType::Timestamp | DataType::DateTime))
+            | (time @ (DataType::Timestamp | DataType::DateTime), DataType::Date) => time,
+            _ => DataType::Text,
+        });
+    }
+
+    fn kind_of_text(&mut self, text: &str) -> DataType {
+        let number = |mark| plain_number(text, mark).or_else(|| not_finite(text).map(Into::into));
+        if is_among(text, &["true", "false", "yes", "no"]) {
+            DataType::Boolean
+        } else if !is_code(text) && DecimalMark::all().any(|mark| number(mark).is_some()) {
+            for mark in DecimalMark::all() {
+                self.digits[mark as usize].see(number(mark).as_deref());
+            }
+            DataType::Double
+        } else {
+            kind_of_string(text)
+        }
+    }
+
+    pub fn has_values(&self) -> bool {
+        self.kind.is_some()
+    }
+
+    /// Before the decimal mark is known: DOUBLE stands for all numbers.
+    pub fn kind(&self) -> DataType {
+        let is_unfit = self
+            .digits
+            .iter()
+            .all(|digits| digits.data_type() == DataType::Text);
+        let is_text = is_unfit || (self.kind == Some(DataType::Double) && !self.has_number);
+        self.kind.filter(|_| !is_text).unwrap_or(DataType::Text)
+    }
+
+    pub fn number_type(&self, mark: DecimalMark) -> DataType {
+        self.digits[mark as usize].data_type()
+    }
+}
+
+/// Postcodes, telephone numbers and the like, which would not come back as they were: `01067`, `+4930`, `555 123`, `12E3`,
+/// `10.100.200.250`.
+fn is_code(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
+        || text.parse::<Ipv4Addr>().is_ok()
+        || ((text.starts_with(['+', '(']) || text.ends_with('-')) && !text.contains(['.', ',']))
+        || (text.contains([' ', 'e', 'E']) && !text.contains(['.', ',', '+', '-']))
+}
+
+/// JSON has numbers and booleans of its own, so a string is neither. `2024.1.15` is more likely a version than a date.
+fn kind_of_json_string(text: &str) -> DataType {
+    match text
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.')
+    {
+        true => DataType::Text,
+        false => kind_of_string(text),
+    }
+}
+
+fn kind_of_string(text: &str) -> DataType {
+    if text.contains('-') && parse_uuid(text).is_some() {
+        DataType::Uuid
+    } else {
+        kind_of_time(text).unwrap_or(DataType::Text)
+    }
+}
+
+fn kind_of_time(text: &str) -> Option<DataType> {
+    let written = Written::read(text)?;
+    let has_zone = written.clock.map(|clock| clock.offset_seconds.is_some());
+    let Some(date) = written.date else {
+        return (has_zone == Some(false)).then_some(DataType::Time);
+    };
+    // `1.2.10` is rather a version.
+    let is_other = date.has_short_year() && date.own_order.is_none() && !text.contains('/');
+    date.in_any_order()
+        .filter(|_| !is_other)
+        .map(|_| match has_zone {
+            None => DataType::Date,
+            Some(false) => DataType::Timestamp,
+            Some(true) => DataType::DateTime,
+        })
+}
+
+impl Digits {
+    fn see(&mut self, plain: Option<&str>) {
+        let Some(plain) = plain else {
+            self.has_unfit = true;
+            return;
+        };
+        if plain.contains(char::is_alphabetic) {
+            self.has_float = true;
+            return;
+        }
+        let Ok(number) = plain.parse::<Decimal>() else {
+            self.has_unfit = true;
+            return;
+        };
+        let digits = number
+            .unscaled()
+            .unsigned_abs()
+            .checked_ilog10()
+            .map_or(0, |log| log as u8 + 1);
+        self.whole = self.whole.max(digits.saturating_sub(number.scale()));
+        self.scale = self.scale.max(number.scale());
+        self.exceeds_bigint |= i64::try_from(number.unscaled()).is_err();
+        self.exceeds_double |= digits > DOUBLE_DIGITS || u32::from(self.whole) > f64::DIGITS;
+    }
+
+    fn data_type(self) -> DataType {
+        let (digits, scale) = (self.whole + self.scale, self.scale);
+        let needs_float = self.has_float || digits > Decimal::PRECISION_MAX;
+        if self.has_unfit || (needs_float && self.exceeds_double) {
+            DataType::Text
+        } else if needs_float {
+            DataType::Double
+        } else if scale == 0 && !self.exceeds_bigint {
+            DataType::BigInt
+        } else {
+            let precision = if digits < PRECISION_MIN {
+                PRECISION_MIN
+            } else {
+                Decimal::PRECISION_MAX
+            };
+            DataType::Decimal { precision, scale }
+        }
+    }
+}

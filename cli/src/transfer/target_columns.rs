@@ -1,0 +1,258 @@
+//! The columns that an import fills: each cell of a row is taken to the survey of its column, and later to its converter.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kalam_link::core::value::FieldFlag;
+use kalam_link::{DataType, Field, Json};
+
+use super::column_mapping::Mapping;
+use super::convert::{self, Converter, PointIs};
+use super::error::Error;
+use super::file_format::Format;
+use super::format_inference::{Survey, Whole};
+use super::input_options::ForColumn;
+use super::notices::Notes;
+use super::reader::{Cells, Input, RawRow};
+use super::rejection::Refusal;
+use super::row_source::Params;
+
+pub struct Columns {
+    input: Input,
+    mapping: Mapping,
+    /// One for each field of the mapping.
+    surveys: Vec<Survey>,
+    /// One for each field of the mapping.
+    pub converters: Vec<Converter>,
+    /// How many columns the header or the first object fills. A row that lacks one of them has NULL there, and in the
+    /// others the default.
+    pub leading: usize,
+    /// Also those that the table could hold.
+    pub skips_blank_rows: bool,
+    /// Places of the input that have no name, and are known to have values.
+    unnamed: BTreeSet<usize>,
+}
+
+impl Columns {
+    pub fn new(
+        mut mapping: Mapping,
+        names: &[String],
+        input: &Input,
+        point: PointIs,
+    ) -> Result<Self, Error> {
+        let options = &input.options;
+        check_named(&options.decimal, &mapping.fields, convert::is_number)?;
+        check_named(&options.date_order, &mapping.fields, convert::is_time)?;
+        check_named(&options.time_unit, &mapping.fields, convert::is_time)?;
+        mapping.extend(names);
+        if !input.format.is_json() {
+            mapping.check_header()?;
+        }
+        let fields = mapping.fields.iter();
+        Ok(Self {
+            input: input.clone(),
+            surveys: fields
+                .clone()
+                .map(|field| Survey::new(field.clone(), point))
+                .collect(),
+            converters: fields
+                .map(|field| Converter::new(field.data_type, input.csv.null.clone()))
+                .collect(),
+            leading: mapping.filled.len(),
+            skips_blank_rows: false,
+            unnamed: BTreeSet::new(),
+            mapping,
+        })
+    }
+
+    /// In the order of a row's parameters.
+    pub fn filled(&self) -> impl ExactSizeIterator<Item = &Field> {
+        self.mapping
+            .filled
+            .iter()
+            .map(|target| &self.mapping.fields[*target])
+    }
+
+    /// Whether the survey has seen all these names of the input.
+    pub fn knows(&self, names: &[String]) -> bool {
+        names.len() == self.mapping.targets.len()
+    }
+
+    /// Whether the input has such types that there is nothing to survey.
+    pub fn have_types(&self, types: &BTreeMap<usize, DataType>) -> bool {
+        let kind = |data_type| (convert::is_number(data_type), convert::is_time(data_type));
+        let suits = |(place, own): (&usize, &DataType)| {
+            self.mapping.targets[*place]
+                .is_none_or(|target| kind(self.mapping.fields[target].data_type) == kind(*own))
+        };
+        !types.is_empty() && types.iter().all(suits)
+    }
+
+    pub fn see(&mut self, row: RawRow<'_>, notes: &mut Notes) {
+        self.mapping.extend(row.names);
+        if self.leading == 0 {
+            self.lead_with_first_row(&row);
+        }
+        for (place, cell) in row.cells.into_iter().flatten() {
+            if let Some(target) = self.mapping.targets[place] {
+                let cell = cell.for_column(self.mapping.fields[target].data_type);
+                self.surveys[target].see(&cell, row.line);
+            } else if row.names[place].is_empty()
+                && self.input.columns.is_empty()
+                && !cell.is_blank()
+                && self.unnamed.insert(place)
+            {
+                let (number, shown, line) = (place + 1, convert::shown(&cell), row.line);
+                notes.warn(format_args!(
+                    "left out, since it has no name: column {number} ('{shown}' in line {line})"
+                ));
+            }
+        }
+    }
+
+    /// The keys of an object have no order: state files list them sorted.
+    fn lead_with_first_row(&mut self, row: &RawRow<'_>) {
+        let Mapping {
+            filled, targets, ..
+        } = &mut self.mapping;
+        if row.input.starts_with('{') {
+            let place = |target| targets.iter().position(|own| *own == Some(target));
+            filled.sort_by_cached_key(|target| place(*target).map(|place| &row.names[place]));
+        }
+        self.leading = filled.len();
+    }
+
+    /// Decides how each column is written, while more rows may come.
+    pub fn settle_so_far(&mut self, notes: &mut Notes) -> Result<(), Error> {
+        self.settle(None, notes)
+    }
+
+    /// The same after the last row.
+    pub fn settle_whole(&mut self, notes: &mut Notes) -> Result<(), Error> {
+        self.settle(Some(Whole::of(self.surveys.iter())), notes)
+    }
+
+    fn settle(&mut self, whole: Option<Whole>, notes: &mut Notes) -> Result<(), Error> {
+        for &target in &self.mapping.filled {
+            let form = self.surveys[target].form(&self.input.options, whole, notes);
+            self.converters[target].form = form.map_err(|question| Error::Question {
+                column: self.mapping.fields[target].name.clone(),
+                question: Box::new(question),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Names what is left out, unless the user has chosen.
+    pub fn report(&self, names: &[String], notes: &mut Notes) -> Result<(), Error> {
+        match self.input.columns.is_empty() {
+            true => self.mapping.report(names, notes),
+            false => Ok(()),
+        }
+    }
+
+    /// None: the row is blank.
+    pub fn params(
+        &mut self,
+        cells: Cells<'_>,
+        line: u64,
+        notes: &mut Notes,
+    ) -> Result<Option<Params>, Refusal> {
+        let format = self.input.format;
+        if format.is_json() {
+            let is_known = |(place, _): &(usize, _)| self.mapping.targets[*place].is_some();
+            if self.leading == 0 || !(cells.is_empty() || cells.iter().any(is_known)) {
+                return Err(Refusal::NoKnownKey);
+            }
+        }
+        let is_blank = !format.is_json() && cells.iter().all(|(_, cell)| cell.is_blank());
+        if is_blank && (cells.is_empty() || format == Format::Xlsx) {
+            return Ok(None);
+        }
+        let params = self.convert(cells, line, notes)?;
+        if is_blank && self.passes_over(&params, notes) {
+            return Ok(None);
+        }
+        Ok(Some(params))
+    }
+
+    /// A blank row that the table can hold may well be one that was exported.
+    fn passes_over(&self, blank: &Params, notes: &mut Notes) -> bool {
+        let is_null = |param: &Option<Json>| *param == Some(Json::Null);
+        let needs_value = |field: &Field| field.flags.iter().any(|flag| *flag != FieldFlag::Unique);
+        let mut pairs = self.filled().zip(blank);
+        let passes = self.skips_blank_rows
+            || pairs.any(|(field, param)| needs_value(field) && is_null(param));
+        if !passes && blank.len() > 1 {
+            notes.note("rows without any value are stored, since the table allows them");
+        }
+        passes
+    }
+
+    fn convert(
+        &mut self,
+        cells: Cells<'_>,
+        line: u64,
+        notes: &mut Notes,
+    ) -> Result<Params, Refusal> {
+        let mut values: Params = vec![None; self.converters.len()];
+        for (place, cell) in cells {
+            let Some(target) = self.mapping.targets[place] else {
+                continue;
+            };
+            let column = || self.mapping.fields[target].name.clone();
+            let converter = &mut self.converters[target];
+            let remarked = converter.remarks.len();
+            let value = converter.parameter(cell);
+            for remark in &converter.remarks[remarked..] {
+                notes.warn(format_args!(
+                    "{}: {} (first in line {line})",
+                    column(),
+                    remark.text()
+                ));
+            }
+            let value = value.map_err(|source| match self.input.format.is_delimited() {
+                true => Refusal::Field {
+                    field: place + 1,
+                    column: column(),
+                    source,
+                },
+                false => Refusal::Value {
+                    column: column(),
+                    source,
+                },
+            })?;
+            if values[target].replace(value).is_some() {
+                return Err(Refusal::TwoValues { column: column() });
+            }
+        }
+        let filled = self.mapping.filled.iter().enumerate();
+        Ok(filled
+            .map(|(index, target)| {
+                values[*target]
+                    .take()
+                    .or((index < self.leading).then_some(Json::Null))
+            })
+            .collect())
+    }
+}
+
+/// An option that names a column must mean something for it.
+fn check_named<T: convert::Convention>(
+    given: &[ForColumn<T>],
+    fields: &[Field],
+    suits: fn(DataType) -> bool,
+) -> Result<(), Error> {
+    for given in given {
+        if let Some(column) = &given.column
+            && !fields
+                .iter()
+                .any(|field| given.names(&field.name) && suits(field.data_type))
+        {
+            return Err(Error::NotForColumn {
+                option: T::OPTION,
+                column: column.clone(),
+            });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Files as people and other programs save them: the right rows, or a message that names the remedy.
+
+mod create_table;
+mod delimited;
+mod exports;
+mod json;
+mod parquet;
+mod pipes;
+mod state_file;
+mod value_formats;
+mod workbook;
+
+use crate::transfer_harness::{Node, Ran};
+
+const INVOICES: &str = include_str!("../samples/invoices.csv");
+const MEMBERS: &str = include_str!("../samples/members.tsv");
+const READINGS: &str = include_str!("../samples/readings.jsonl");
+const RECIPES: &str = include_str!("../samples/recipes.json");
+
+const INVOICE_COLUMNS: &str = "invoice_id INT PRIMARY KEY, client TEXT, issued_on DATE, paid_at TIMESTAMP, \
+    items INT, amount DECIMAL(10,2), settled BOOLEAN";
+
+/// A server with one table `t`, which is empty before each import.
+struct Table {
+    node: Node,
+}
+
+/// What an import said, and the table after it.
+#[derive(Debug)]
+struct Outcome {
+    ran: Ran,
+    /// As CSV without a header.
+    rows: String,
+}
+
+impl Table {
+    fn with(columns: &str) -> Self {
+        let table = Self {
+            node: Node::start(),
+        };
+        table.change_to(columns);
+        table
+    }
+
+    fn change_to(&self, columns: &str) {
+        self.sql(&format!(
+            "DROP TABLE IF EXISTS t; CREATE SHARED TABLE t ({columns})"
+        ));
+    }
+
+    fn sql(&self, sql: &str) {
+        self.node.run(&["-c", sql]).ok();
+    }
+
+    /// `arguments` are the name of the file and the options. `-` is standard input.
+    fn import(&self, arguments: &str, content: impl AsRef<[u8]>) -> Outcome {
+        let arguments: Vec<&str> = arguments.split(' ').collect();
+        self.sql(match arguments.contains(&"--create") {
+            true => "DROP TABLE IF EXISTS t",
+            false => "DELETE FROM t WHERE true",
+        });
+        let path = self.node.path(arguments[0]);
+        std::fs::write(&path, content).unwrap();
+        let mut import = self.node.kalam(&["import", "--into", "t"]);
+        import
+            .args(arguments)
+            .stdin(std::fs::File::open(path).unwrap());
+        let ran = Ran::from(import.output().unwrap());
+        Outcome {
+            ran,
+            rows: self.rows(),
+        }
+    }
+
+    fn rows(&self) -> String {
+        let export = [
+            "export",
+            "--no-header",
+            "--query",
+            "SELECT * FROM t ORDER BY 1",
+        ];
+        self.node.run(&export).stdout
+    }
+}
+
+impl Outcome {
+    #[track_caller]
+    fn gives(self, rows: &str) -> Self {
+        assert_eq!(
+            (self.ran.code, &*self.rows),
+            (Some(0), rows),
+            "{}",
+            self.ran.stderr
+        );
+        self
+    }
+
+    #[track_caller]
+    fn fails_with_rows(self, rows: &str) -> Self {
+        assert_eq!(
+            (self.ran.code, &*self.rows),
+            (Some(1), rows),
+            "{}",
+            self.ran.stderr
+        );
+        self
+    }
+
+    #[track_caller]
+    fn fails(self, part: &str) -> Self {
+        self.fails_with_rows("").says(part)
+    }
+
+    #[track_caller]
+    fn says(self, part: &str) -> Self {
+        assert!(self.ran.stderr.contains(part), "{}", self.ran.stderr);
+        self
+    }
+}
+
+fn without_header(text: &str) -> &str {
+    text.split_once('\n').unwrap().1
+}

@@ -1,0 +1,92 @@
+//! Standard input, which can be read only once and may never end.
+
+use std::io::Write as _;
+use std::process::{Child, Stdio};
+use std::time::Instant;
+
+use super::Table;
+use crate::pseudo_terminal::PATIENCE;
+
+const COLUMNS: &str = "id INT PRIMARY KEY, day DATE, n DOUBLE, v TEXT";
+
+/// An import whose input stays open.
+fn fed_with(table: &Table, text: &str) -> Child {
+    let import = [
+        "import",
+        "-",
+        "--into",
+        "t",
+        "--format",
+        "csv",
+        "--batch-rows",
+        "1",
+    ];
+    let mut import = table.node.kalam(&import);
+    let mut child = import
+        .stdin(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    child
+        .stdin
+        .as_mut()
+        .unwrap()
+        .write_all(text.as_bytes())
+        .unwrap();
+    child
+}
+
+#[tokio::test]
+async fn the_last_row_may_settle_how_all_are_read() {
+    let table = Table::with(COLUMNS);
+    let rows = |row: &str| {
+        (0..3_000)
+            .map(|id| format!("{id}{row}\n"))
+            .collect::<String>()
+    };
+    let text = format!(
+        "id;day;n;v\n{}3000;04/13/2024;0,5;caf",
+        rows(";03/04/2024;1.234;a")
+    );
+    let expected = format!("{}3000,2024-04-13,0.5,café\n", rows(",2024-03-04,1234.0,a"));
+    for arguments in ["in.csv", "- --format csv"] {
+        table
+            .import(arguments, [text.as_bytes(), b"\xe9\n"].concat())
+            .gives(&expected);
+    }
+}
+
+#[tokio::test]
+async fn a_late_contradiction_ends_a_pipe_and_says_what_is_in() {
+    let text = "id,day\n1,13/04/2024\n2,04/13/2024\n";
+    Table::with(COLUMNS)
+        .import("- --format csv --batch-rows 1", text)
+        .fails_with_rows("1,2024-04-13,,\n")
+        .says("imported 1 row before the error");
+}
+
+#[tokio::test]
+async fn rows_that_are_clear_are_stored_while_the_pipe_is_open() {
+    let table = Table::with(COLUMNS);
+    let mut child = fed_with(&table, "id,n\n1,1.234\n");
+    let begun = Instant::now();
+    while table.rows() != "1,,1.234,\n" {
+        assert!(begun.elapsed() < PATIENCE, "the row is not stored");
+    }
+    assert!(child.wait().unwrap().success());
+}
+
+#[tokio::test]
+async fn ctrl_c_ends_the_wait_for_a_row_that_settles_a_question() {
+    let table = Table::with(COLUMNS);
+    // More than a pipe holds: the import is reading when all is written.
+    let mut child = fed_with(
+        &table,
+        &format!("id,day\n{}", "1,03/04/2024\n".repeat(100_000)),
+    );
+    let _stays_open = child.stdin.take();
+    // SAFETY: a signal to a child that has not been waited for.
+    unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
+    assert_eq!(child.wait().unwrap().code(), Some(130));
+    assert_eq!(table.rows(), "");
+}

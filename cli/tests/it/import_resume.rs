@@ -1,0 +1,226 @@
+//! An import that ends in the middle: it says what is in, and goes on without losing or doubling a row.
+
+use std::fmt::Write as _;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use kalam_link::{Json, json};
+
+use crate::pseudo_terminal::PATIENCE;
+use crate::transfer_harness::{Node, Ran};
+
+const CSV: &str = "in.csv";
+const PARQUET: &str = "in.parquet";
+const TABLE: &str =
+    "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id BIGINT PRIMARY KEY, n INT, body TEXT)";
+
+/// 20,000, or what KALAM_TRANSFER_ROWS says: `KALAM_TRANSFER_ROWS=1000000 cargo nextest run -E 'test(resume::)'`.
+fn row_count() -> usize {
+    let wanted = std::env::var("KALAM_TRANSFER_ROWS");
+    wanted.map_or(20_000, |text| text.parse().expect("a number of rows"))
+}
+
+/// All rows as CSV.
+fn text() -> String {
+    let mut text = "id,n,body\n".to_owned();
+    for id in 0..row_count() {
+        writeln!(text, "{id},{},\"row, {id}\"", id * 7 % 1000).unwrap();
+    }
+    text
+}
+
+/// A node with an empty table, and the rows in a file beside it.
+async fn with_file(file: &str) -> Node {
+    let node = Node::start();
+    node.rows(TABLE).await;
+    if file == CSV {
+        std::fs::write(node.path(file), text()).unwrap();
+        return node;
+    }
+    let last = row_count() - 1;
+    let query = format!(
+        "SELECT value AS id, value * 7 % 1000 AS n, concat('row, ', CAST(value AS TEXT)) AS body \
+         FROM generate_series(0, {last})"
+    );
+    node.run(&["export", "--query", &query, "--to", file]).ok();
+    node
+}
+
+async fn assert_all_there(node: &Node) {
+    let ids = 0..row_count() as u128;
+    let sums = ids.fold([0_u128; 4], |[count, sum, products, lengths], id| {
+        let body = format!("row, {id}").len() as u128;
+        [
+            count + 1,
+            sum + id,
+            products + id * (id * 7 % 1000),
+            lengths + body,
+        ]
+    });
+    let checksum = "SELECT count(*), sum(id), sum(id * n), sum(length(body)) FROM io.t";
+    let found = node.rows(checksum).await.remove(0);
+    let found: Vec<u128> = found
+        .iter()
+        .map(|cell| cell.as_str().unwrap().parse().unwrap())
+        .collect();
+    assert_eq!(found, sums);
+    let query = "SELECT * FROM io.t ORDER BY id";
+    node.run(&["export", "--query", query, "--to", "out.csv"])
+        .ok();
+    let written = std::fs::read_to_string(node.path("out.csv")).unwrap();
+    assert!(
+        written == text(),
+        "the export differs from what was imported"
+    );
+}
+
+fn state(node: &Node, file: &str) -> Option<Json> {
+    let bytes = std::fs::read(node.path(&format!("{file}.import-state"))).ok()?;
+    Some(serde_json::from_slice(&bytes).unwrap())
+}
+
+fn batch_rows() -> String {
+    (row_count() / 1000).max(1).to_string()
+}
+
+/// An import that has written some batches and has many to go.
+fn in_the_middle(node: &Node, file: &str) -> Child {
+    let batch = batch_rows();
+    let import = ["import", file, "--into", "io.t", "--batch-rows", &batch];
+    let mut child = node
+        .kalam(&[&import[..], &["--in-flight", "3"]].concat())
+        .stderr(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    while state(node, file).is_none_or(|state| state["batches"].as_u64().unwrap() == 0) {
+        assert!(
+            child.try_wait().unwrap().is_none(),
+            "it ended before it could be stopped"
+        );
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    child
+}
+
+fn resume(node: &Node, file: &str, more: &[&str]) -> Ran {
+    let batch = batch_rows();
+    let import = ["import", file, "--into", "io.t", "--batch-rows", &batch];
+    node.run(&[&import[..], &["--resume"], more].concat())
+}
+
+fn kill(mut child: Child) {
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+async fn kill_and_resume(file: &str) {
+    let node = with_file(file).await;
+    kill(in_the_middle(&node, file));
+    let saved = state(&node, file).expect("the state outlives the program");
+    assert!(saved["rows"].as_u64().unwrap() < row_count() as u64);
+
+    let again = node.run(&["import", file, "--into", "io.t"]);
+    assert_eq!(again.code, Some(1));
+    assert!(
+        again.stderr.contains("was broken off") && again.stderr.contains("--resume"),
+        "{again:?}"
+    );
+    let import = ["import", file, "--into", "io.t", "--resume"];
+    let other = node.run(&[&import[..], &["--batch-rows", "7"]].concat());
+    assert!(other.stderr.contains("another --batch-rows"), "{other:?}");
+
+    let resumed = resume(&node, file, &[]).ok();
+    let all = format!("imported {} rows into io.t in ", row_count());
+    assert!(resumed.stderr.starts_with(&all), "{resumed:?}");
+    assert_eq!(state(&node, file), None);
+    assert_all_there(&node).await;
+}
+
+#[tokio::test]
+async fn a_killed_import_is_resumed_without_loss_or_doubles() {
+    kill_and_resume(CSV).await;
+}
+
+#[tokio::test]
+async fn a_killed_import_of_parquet_is_resumed_without_loss_or_doubles() {
+    kill_and_resume(PARQUET).await;
+}
+
+async fn interrupt_and_resume(file: &str) {
+    let node = with_file(file).await;
+    let child = in_the_middle(&node, file);
+    let id = libc::pid_t::try_from(child.id()).unwrap();
+    // SAFETY: a signal to a child that has not been waited for.
+    assert_eq!(unsafe { libc::kill(id, libc::SIGINT) }, 0);
+    let ran = Ran::from(child.wait_with_output().unwrap());
+    assert_eq!(ran.code, Some(130), "{ran:?}");
+    let rows = state(&node, file).unwrap()["rows"].as_u64().unwrap();
+    let said = format!("interrupted: imported {rows} rows into io.t in ");
+    assert!(ran.stderr.starts_with(&said), "{ran:?}");
+    let header = u64::from(file == CSV);
+    let line = format!("up to line {} is dealt with", rows + header);
+    assert!(ran.stderr.contains(&line), "{ran:?}");
+    let found = node.rows("SELECT count(*) FROM io.t").await;
+    assert_eq!(
+        found[0][0],
+        json!(rows.to_string()),
+        "what it says is what is in"
+    );
+    resume(&node, file, &[]).ok();
+    assert_all_there(&node).await;
+}
+
+#[tokio::test]
+async fn an_interrupted_import_says_what_is_in() {
+    interrupt_and_resume(CSV).await;
+}
+
+#[tokio::test]
+async fn an_interrupted_import_of_parquet_says_what_is_in() {
+    interrupt_and_resume(PARQUET).await;
+}
+
+#[tokio::test]
+async fn a_second_interrupt_waits_for_no_answer() {
+    let node = with_file(CSV).await;
+    let mut child = in_the_middle(&node, CSV);
+    node.server.send(libc::SIGSTOP);
+    let begun = Instant::now();
+    while child.try_wait().unwrap().is_none() {
+        assert!(begun.elapsed() < PATIENCE, "it still waits");
+        // SAFETY: a signal to a child that has not been waited for.
+        unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(child.wait().unwrap().code(), Some(130));
+    node.server.send(libc::SIGCONT);
+    resume(&node, CSV, &[]).ok();
+    assert_all_there(&node).await;
+}
+
+#[tokio::test]
+async fn an_import_goes_on_only_where_it_began_and_for_the_same_user() {
+    let node = with_file(CSV).await;
+    kill(in_the_middle(&node, CSV));
+    let elsewhere = Node::start();
+    elsewhere.rows(TABLE).await;
+    let ran = resume(&node, CSV, &["--url", elsewhere.client.address()]);
+    assert!(
+        ran.stderr.contains("had another server: it was http"),
+        "{ran:?}"
+    );
+    node.rows("CREATE USER 'ann' WITH PASSWORD 'correct horse' ROLE dba")
+        .await;
+    let ran = resume(
+        &node,
+        CSV,
+        &["--user", "ann", "--password", "correct horse"],
+    );
+    assert!(
+        ran.stderr.contains("had another user: it was root"),
+        "{ran:?}"
+    );
+    resume(&node, CSV, &[]).ok();
+    assert_all_there(&node).await;
+}
