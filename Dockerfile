@@ -27,7 +27,7 @@ RUN /root-file-system.sh /system
 
 FROM scratch AS kalamdb
 COPY --from=system /system /
-COPY --from=programs /kalamdb-server /kalam /usr/bin/
+COPY --from=programs /kalamdb-server /kalam /kalam-bench /usr/bin/
 COPY --from=programs /LICENSE /THIRD-PARTY-LICENSES.gz /usr/share/doc/kalamdb/
 LABEL org.opencontainers.image.title="KalamDB" org.opencontainers.image.licenses="Apache-2.0"
 # The home is where the shell finds the server.

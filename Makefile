@@ -83,10 +83,10 @@ check-js: setup-rust setup-js
 
 # Binaries that leave this machine have RocksDB inside, and no path to the one of `setup`: RUSTFLAGS, even empty, replaces it.
 release: setup-rust ui
-	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli
-	@echo "built $(CARGO_TARGET_DIR)/release/kalamdb-server and $(CARGO_TARGET_DIR)/release/kalam"
+	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli --package kalam-bench
+	@echo "built kalamdb-server, kalam and kalam-bench in $(CARGO_TARGET_DIR)/release"
 
 # What is given to others: optimised as a whole, without symbols.
 dist: setup-rust ui
 	packaging/build.sh dist/programs
-	@echo "built dist/programs/kalamdb-server and dist/programs/kalam"
+	@echo "built kalamdb-server, kalam and (on Linux) kalam-bench in dist/programs"

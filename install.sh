@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs kalamdb-server and kalam for this user, after comparing their checksum.
+# Installs kalamdb-server, kalam and (on Linux) kalam-bench for this user, after comparing their checksum.
 #
 #   KALAMDB_VERSION        such as 0.1.0; default: the newest
 #   KALAMDB_INSTALL_DIR    default: ~/.local/bin
@@ -80,6 +80,8 @@ main() {
     download "$archive"
     check_sum "$archive"
     tar -xzof "$archive"
+    # Only Linux archives contain the benchmark.
+    [ ! -f kalam-bench ] || PROGRAMS="kalam-bench $PROGRAMS"
     for program in $PROGRAMS; do
         version=$("./$program" --version) ||
             fail "$program does not run here; it needs glibc 2.36 or macOS 12: $OTHER_WAYS"

@@ -16,8 +16,14 @@ fi
 cargo build --locked --profile dist --package kalam-server
 cargo build --locked --profile dist-shell --package kalam-cli
 cp "$CARGO_TARGET_DIR/dist/kalamdb-server" "$CARGO_TARGET_DIR/dist-shell/kalam" LICENSE "$programs"
+# The benchmark runs on Linux only.
+if [ "$(uname -s)" = Linux ]; then
+    cargo build --locked --profile dist-shell --package kalam-bench
+    cp "$CARGO_TARGET_DIR/dist-shell/kalam-bench" "$programs"
+fi
 
-crates=$(cargo tree --locked --package kalam-server --package kalam-cli --edges normal,no-proc-macro --prefix none --format '{p} {l}')
+crates=$(cargo tree --locked --package kalam-server --package kalam-cli --package kalam-bench \
+    --edges normal,no-proc-macro --prefix none --format '{p} {l}')
 echo "$crates" | grep -v -e '^kalam-' -e '(\*)$' -e '^$' | sort -u | while read -r name version licence; do
     printf '\n==== %s %s: %s\n\n' "$name" "$version" "$licence"
     find "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}" -maxdepth 4 -type f \

@@ -13,7 +13,7 @@ tree=$(mktemp -d)
 trap 'rm -rf "$tree"' EXIT
 chmod 755 "$tree"
 
-install -D -m 755 -t "$tree/usr/bin" "$programs/kalamdb-server" "$programs/kalam"
+install -D -m 755 -t "$tree/usr/bin" "$programs/kalamdb-server" "$programs/kalam" "$programs/kalam-bench"
 install -D -m 755 -t "$tree/DEBIAN" "$files/postinst" "$files/prerm" "$files/postrm"
 install -D -m 644 -t "$tree/lib/systemd/system" "$files/kalamdb.service"
 install -D -m 644 -t "$tree/etc/kalamdb" "$files/server.toml"

@@ -21,6 +21,7 @@ check_server() {
     restart=$1
     shift
     [ "$("$@" --version)" = "kalam $version" ] || fail "the shell is not of version $version"
+    [ "$(uname -s)" != Linux ] || "$@" bench list >/dev/null || fail "kalam bench does not run"
     wait_for "$@" -c 'SELECT 1'
     "$@" -c "CREATE NAMESPACE packed; CREATE TABLE packed.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE='USER');
         INSERT INTO packed.notes VALUES (1, 'kept')"

@@ -8,6 +8,7 @@ use clap::{
     ArgMatches, Args as ClapArgs, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
     ValueEnum,
 };
+use kalam_cli_common::color::Color;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -161,21 +162,12 @@ pub enum OnError {
     Continue,
 }
 
-/// When there are colours.
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Color {
-    /// On a terminal, unless NO_COLOR is set
-    Auto,
-    Always,
-    Never,
-}
-
 #[derive(Subcommand, Debug)]
 pub enum Command {
     Import(Box<crate::transfer::import::Args>),
     Export(crate::transfer::export::Args),
     #[cfg(target_os = "linux")]
-    Bench(Box<crate::bench::Args>),
+    Bench(Box<kalam_cli_common::bench_args::Args>),
     Doctor(crate::doctor::Args),
     Gen(crate::codegen::Args),
     /// Save a login, so that `--instance NAME` or plain `kalam` uses it

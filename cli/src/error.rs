@@ -20,8 +20,8 @@ pub enum Error {
     #[error(transparent)]
     Generate(#[from] crate::codegen::Error),
     #[cfg(target_os = "linux")]
-    #[error("{}", with_causes(&**.0))]
-    Bench(crate::bench::Failure),
+    #[error("`kalam-bench` was not found next to `kalam` or on the PATH")]
+    BenchNotFound,
     #[error("cannot read {}: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error("cannot write {}: {source}", path.display())]
@@ -72,21 +72,6 @@ pub enum Error {
     Reported,
 }
 
-/// An error with its causes, of which some libraries say nothing in their own text.
-#[cfg(target_os = "linux")]
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let said = error.to_string();
-        if !text.contains(&said) {
-            text = format!("{text}: {said}");
-        }
-        cause = error.source();
-    }
-    text
-}
-
 impl Error {
     /// What to do about it.
     #[must_use]
@@ -104,6 +89,10 @@ impl Error {
         }
         Some(match self {
             Self::Transfer(error) => error.hint()?,
+            #[cfg(target_os = "linux")]
+            Self::BenchNotFound => "it is part of every Linux release: copy it next to `kalam`, \
+                or build it from source with `make release`"
+                .to_owned(),
             Self::UnknownInstance { .. } => "`kalam login NAME` saves one".to_owned(),
             Self::SeveralServers { .. } => "choose one with `--url` or `--port`".to_owned(),
             Self::NoPassword { .. } => {

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use kalam_cli_common::text::with_causes;
 use nu_ansi_term::{Color, Style as Ansi};
 use unicode_width::UnicodeWidthStr as _;
 
@@ -22,7 +23,7 @@ pub struct Origin<'a> {
 pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint) -> String {
     let mut out = String::new();
     let code = error.link().and_then(kalam_link::Error::code);
-    let message = message(error);
+    let message = with_causes(error);
     // It stands behind the message, wherever the message came from.
     let message = match code.and_then(|code| message.strip_prefix(code)?.strip_prefix(": ")) {
         Some(rest) => rest.to_owned(),
@@ -35,7 +36,7 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint
         let line = origin.line + place.map_or(0, |(_, (line, _))| line - 1);
         let _ = write!(out, "{file}:{line}: ");
     }
-    let label = paint.apply(Ansi::new().fg(Color::Red).bold(), "error:");
+    let label = paint.error_label();
     let _ = write!(out, "{label} {message}");
     if let Some(code) = code {
         let code = paint.apply(Ansi::new().dimmed(), &format!("[{code}]"));
@@ -50,21 +51,6 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint
         let _ = writeln!(out, "{label} {}", harmless(hint));
     }
     out
-}
-
-/// The message with what caused it, where that says more.
-fn message(error: &Error) -> String {
-    let mut message = error.to_string();
-    let mut source = std::error::Error::source(error);
-    // A transparent error gives the source of what is in it.
-    while let Some(cause) = source {
-        let text = cause.to_string();
-        if !message.contains(&text) {
-            let _ = write!(message, ": {text}");
-        }
-        source = cause.source();
-    }
-    message
 }
 
 /// `… line 1, column 15 …` as numbers.

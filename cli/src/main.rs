@@ -1,7 +1,7 @@
 //! `kalam`: the shell of KalamDB. Errors and broken pipes are handled here alone.
 
 mod args;
-// Measures through epoll and /proc.
+// The benchmark needs epoll and /proc.
 #[cfg(target_os = "linux")]
 mod bench;
 mod codegen;
@@ -22,8 +22,9 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::CommandFactory as _;
+use kalam_cli_common::color::{Color, paint};
 
-use crate::args::{Args, Color, Command};
+use crate::args::{Args, Command};
 use crate::error::Error;
 use crate::error_report::Origin;
 
@@ -35,13 +36,8 @@ fn main() -> ExitCode {
     let (args, sources) = Args::read();
     let color = args.script.color;
     // One thread for the socket and timers: the prompt blocks the main one.
-    let threads = match &args.subcommand {
-        #[cfg(target_os = "linux")]
-        Some(Command::Bench(_)) => bench::WORKERS,
-        _ => 1,
-    };
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
+        .worker_threads(1)
         .enable_all()
         .build();
     let outcome = match runtime {
@@ -65,7 +61,7 @@ async fn dispatch(args: Args, sources: Vec<args::Source>) -> Result<ExitCode, Er
         Some(Command::Import(import)) => transfer::import::run(import, &args.connection).await,
         Some(Command::Export(export)) => transfer::export::run(export, &args.connection).await,
         #[cfg(target_os = "linux")]
-        Some(Command::Bench(bench)) => bench::run(*bench).await,
+        Some(Command::Bench(_)) => Err(bench::exec()),
         Some(Command::Doctor(doctor)) => doctor::run(doctor, &args.connection).await,
         Some(Command::Gen(generate)) => codegen::run(generate, &args.connection).await,
         Some(Command::Login(login)) => login::save(&args.connection, &login.name).await,
@@ -113,7 +109,7 @@ fn tell(error: &Error, color: Color) {
     ) {
         return;
     }
-    let paint = run_sql::paint(color, io::stderr().is_terminal());
+    let paint = paint(color, io::stderr().is_terminal());
     let origin = Origin {
         file: None,
         line: 1,

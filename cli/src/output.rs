@@ -12,7 +12,9 @@ use kalam_link::{Field, Json, QueryResult};
 
 use crate::args::Format;
 
-pub use cell::{harmless, shown, text};
+pub use cell::{shown, text};
+pub use kalam_cli_common::color::Paint;
+pub use kalam_cli_common::text::{counted, harmless};
 
 /// How results look.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,24 +31,6 @@ pub struct Style {
 pub enum Header {
     Shown,
     Hidden,
-}
-
-/// Whether there are colours.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Paint {
-    Plain,
-    Colored,
-}
-
-impl Paint {
-    /// `text` in a style, or as it is.
-    #[must_use]
-    pub fn apply(self, style: nu_ansi_term::Style, text: &str) -> String {
-        match self {
-            Self::Plain => text.to_owned(),
-            Self::Colored => style.paint(text).to_string(),
-        }
-    }
 }
 
 /// Rows with their columns.
@@ -93,13 +77,6 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
 #[must_use]
 pub fn has_footer(format: Format) -> bool {
     matches!(format, Format::Table | Format::Expanded)
-}
-
-/// `1 row`, `2 rows`.
-#[must_use]
-pub fn counted(number: u64, thing: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {thing}{plural}")
 }
 
 #[cfg(test)]

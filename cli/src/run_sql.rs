@@ -5,12 +5,13 @@ use std::io::IsTerminal as _;
 use std::path::Path;
 use std::process::ExitCode;
 
+use kalam_cli_common::color::paint;
 use kalam_link::Json;
 
-use crate::args::{Args, Color, OnError, Source};
+use crate::args::{Args, OnError, Source};
 use crate::connection::{self, Folders, Known};
 use crate::error::Error;
-use crate::output::{Header, Paint, Style};
+use crate::output::{Header, Style};
 use crate::repl;
 use crate::shell::{Caution, Flow, Interrupts, Messages, Mode, Pager, Shell, Sink, Text, Timing};
 
@@ -130,21 +131,4 @@ fn digits(number: &str) -> String {
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
     let digits = mantissa.replace(|c: char| !c.is_ascii_digit(), "");
     digits.trim_matches('0').to_owned()
-}
-
-/// Whether something is coloured that does, or does not, go to a terminal.
-#[must_use]
-pub fn paint(color: Color, terminal: bool) -> Paint {
-    let colored = match color {
-        Color::Always => true,
-        Color::Never => false,
-        Color::Auto => {
-            terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
-        }
-    };
-    if colored {
-        Paint::Colored
-    } else {
-        Paint::Plain
-    }
 }

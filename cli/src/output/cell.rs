@@ -1,10 +1,10 @@
 //! One cell as text: times in ISO 8601, bytes in base64, everything else as it is.
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
 
 use base64::Engine as _;
 use chrono::{DateTime, NaiveDate, NaiveTime, SecondsFormat};
+use kalam_cli_common::text::harmless;
 use kalam_link::{DataType, Json};
 
 const MICROS: i64 = 1_000_000;
@@ -37,32 +37,6 @@ pub fn shown<'a>(cell: &'a Json, data_type: &DataType, null: &'a str) -> Cow<'a,
         Some(text) => harmless(text),
         None => Cow::Borrowed(null),
     }
-}
-
-/// A text for a terminal that may hold something of somebody else's.
-#[must_use]
-pub fn harmless<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
-    let text = text.into();
-    if !text.contains(is_harmful) {
-        return text;
-    }
-    let mut out = String::with_capacity(text.len() + 8);
-    for c in text.chars() {
-        match c {
-            '\t' => out.push_str("    "),
-            '\r' => out.push_str("\\r"),
-            _ if is_harmful(c) => {
-                let _ = write!(out, "\\u{{{:x}}}", u32::from(c));
-            }
-            _ => out.push(c),
-        }
-    }
-    Cow::Owned(out)
-}
-
-/// Control characters but the end of a line, and those that turn the direction of what follows.
-fn is_harmful(c: char) -> bool {
-    (c.is_control() && c != '\n') || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// None beyond what the calendar of the library holds: the number of µs then stands for itself.

@@ -66,6 +66,7 @@ impl ReleasePage {
         for (_, platform) in PLATFORMS {
             for name in [
                 "kalam",
+                "kalam-bench",
                 "kalamdb-server",
                 "LICENSE",
                 "THIRD-PARTY-LICENSES.gz",
@@ -116,8 +117,12 @@ impl ReleasePage {
     /// Both programs are there and say this, and nothing else is.
     fn check_installed(&self, said: &str) {
         let folder = self.path("my home/.local/bin");
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 2);
-        for name in ["kalam", "kalamdb-server"] {
+        let mut binaries = vec!["kalam", "kalamdb-server"];
+        if said.contains("linux") {
+            binaries.push("kalam-bench");
+        }
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), binaries.len());
+        for name in binaries {
             let output = Command::new(folder.join(name)).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), said);
         }
@@ -131,6 +136,8 @@ fn each_machine_gets_its_programs_in_the_version_asked_for() {
         let said = page.install(machine, "").unwrap();
         assert!(said.contains("not on your PATH"), "{said}");
         page.check_installed(&format!("2.0.0 {platform}"));
+        // The next platform may have fewer binaries.
+        fs::remove_dir_all(page.path("my home/.local/bin")).unwrap();
     }
     page.publish("download/v1.0.0", "echo 1.0.0");
     for version in ["1.0.0", "v1.0.0"] {

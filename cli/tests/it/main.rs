@@ -1,7 +1,6 @@
 //! The program as its users see it: beside a real server, in scripts and in a terminal.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
-mod bench;
 mod codegen;
 mod doc_examples;
 mod doctor;

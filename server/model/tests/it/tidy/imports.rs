@@ -11,7 +11,7 @@ struct Allowed {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [Allowed; 12] = [
+const TABLE: [Allowed; 14] = [
     Allowed {
         package: "kalam-link-core",
         ours: &[],
@@ -107,11 +107,19 @@ const TABLE: [Allowed; 12] = [
         ],
     },
     Allowed {
+        package: "kalam-cli-common",
+        ours: &[],
+        heavy: &["clap"],
+    },
+    Allowed {
         package: "kalam-cli",
-        ours: &["kalam-link"],
-        heavy: &[
-            "clap", "tokio", "futures", "arrow", "parquet", "axum", "hyper",
-        ],
+        ours: &["kalam-cli-common", "kalam-link"],
+        heavy: &["clap", "tokio", "futures", "arrow", "parquet"],
+    },
+    Allowed {
+        package: "kalam-bench",
+        ours: &["kalam-cli-common", "kalam-link-core"],
+        heavy: &["clap", "tokio", "futures", "axum", "hyper"],
     },
 ];
 

@@ -1,0 +1,196 @@
+//! Two reports side by side.
+
+use std::collections::BTreeMap;
+
+use crate::report::{Measurement, Report, Side, short};
+
+/// A difference below this may be chance: runs of one server differ by as much.
+const NOISE: f64 = 0.1;
+
+/// Which of two values is the better one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Better {
+    More,
+    Less,
+    /// It says something about the run, or it is chance.
+    Neither,
+}
+
+impl Better {
+    /// By how the figure's name begins.
+    fn of(figure: &str) -> Self {
+        const MORE: [&str; 3] = ["per s", "rate ", "rows/s"];
+        // Two rates in one figure, and rows that came in a time: more of them is no fault.
+        const NEITHER: [&str; 2] = ["rows/s / ", "disk [MiB]"];
+        const LESS: [&str; 15] = [
+            "p50",
+            "p99",
+            "each p",
+            "CPU µs",
+            "CPU a ",
+            "CPU /",
+            "CPU ratio",
+            "RSS",
+            "bytes",
+            "start",
+            "all live",
+            "everywhere",
+            "disk",
+            "server",
+            "shell",
+        ];
+        let begins = |with: &&str| figure.starts_with(*with);
+        if NEITHER.iter().any(begins) {
+            Self::Neither
+        } else if MORE.iter().any(begins) {
+            Self::More
+        } else if LESS.iter().any(begins) {
+            Self::Less
+        } else {
+            Self::Neither
+        }
+    }
+}
+
+fn figures(measurement: &Measurement) -> BTreeMap<&str, f64> {
+    let latency = measurement.latency.as_ref();
+    let measured = [
+        ("per s", measurement.per_second),
+        ("p50 µs", latency.map(|latency| latency.p50 as f64)),
+        ("p99 µs", latency.map(|latency| latency.p99 as f64)),
+        ("CPU µs", measurement.cpu_us),
+    ];
+    let measured = measured
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)));
+    let others = measurement.figures.iter();
+    measured
+        .chain(others.map(|(name, value)| (name.as_str(), *value)))
+        .collect()
+}
+
+/// Scenario, what was measured, and the how many-eth of that name: with `--sockets` a scenario may measure the same
+/// thing more than once.
+type Key<'a> = (&'a str, &'a str, usize);
+
+fn numbered(measurements: &[Measurement]) -> impl Iterator<Item = (Key<'_>, &Measurement)> {
+    let mut seen = BTreeMap::new();
+    measurements.iter().map(move |measurement| {
+        let name = (measurement.scenario.as_str(), measurement.name.as_str());
+        let nth = seen.entry(name).or_insert(0);
+        *nth += 1;
+        ((name.0, name.1, *nth), measurement)
+    })
+}
+
+/// A line for each figure that both have, and how many are worse by more than noise.
+pub fn compare(before: &Report, after: &Report) -> (String, usize) {
+    let known: BTreeMap<Key<'_>, &Measurement> = numbered(&before.measurements).collect();
+    let mut table = comfy_table::Table::new();
+    table.load_preset(comfy_table::presets::NOTHING);
+    table.set_header(["scenario", "what", "figure", "before", "after", "ratio", ""]);
+    let mut worse = 0;
+    for (key, measurement) in numbered(&after.measurements) {
+        let Some(old) = known.get(&key) else {
+            continue;
+        };
+        let says_nothing =
+            measurement.side == Side::Beside || old.is_void() || measurement.is_void();
+        let old = figures(old);
+        for (name, value) in figures(measurement) {
+            let Some(&before) = old.get(name) else {
+                continue;
+            };
+            let better = if says_nothing {
+                Better::Neither
+            } else {
+                Better::of(name)
+            };
+            let verdict = verdict(before, value, better);
+            worse += usize::from(verdict == "worse");
+            // Nothing is as much as nothing.
+            let ratio = if before == value { 1.0 } else { value / before };
+            table.add_row([
+                measurement.scenario.as_str(),
+                measurement.name.as_str(),
+                name,
+                &short(before),
+                &short(value),
+                &format!("{ratio:.2}"),
+                verdict,
+            ]);
+        }
+    }
+    (format!("{table}\n"), worse)
+}
+
+fn verdict(before: f64, after: f64, better: Better) -> &'static str {
+    // From nothing to something is no ratio.
+    if before <= 0.0 || after <= 0.0 {
+        return "";
+    }
+    let (is_more, is_less) = (
+        after > before * (1.0 + NOISE),
+        after < before * (1.0 - NOISE),
+    );
+    match better {
+        Better::More if is_more => "better",
+        Better::More if is_less => "worse",
+        Better::Less if is_more => "worse",
+        Better::Less if is_less => "better",
+        Better::More | Better::Less | Better::Neither => "",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Better, compare, numbered, verdict};
+    use crate::report::{FDATASYNC, Measurement, Quiet, Report};
+
+    #[test]
+    fn more_is_better_or_worse() {
+        assert_eq!(verdict(1.0, 2.0, Better::More), "better");
+        assert_eq!(verdict(1.0, 2.0, Better::Less), "worse");
+        assert_eq!(verdict(2.0, 1.0, Better::More), "worse");
+        assert_eq!(verdict(2.0, 1.0, Better::Less), "better");
+        assert_eq!(verdict(1.0, 1.05, Better::Less), "");
+        assert_eq!(verdict(100.0, 111.0, Better::Less), "worse");
+        assert_eq!(verdict(100.0, 110.0, Better::Less), "");
+        assert_eq!(verdict(100.0, 89.0, Better::More), "worse");
+        assert_eq!(verdict(0.0, 2.0, Better::Less), "");
+    }
+
+    fn worse(before: Measurement, after: Measurement) -> usize {
+        let report = |measurement| {
+            Report::new(Quiet::default(), Quiet::default(), vec![measurement]).unwrap()
+        };
+        compare(&report(before), &report(after)).1
+    }
+
+    #[test]
+    fn only_what_the_server_answers_for_can_be_worse() {
+        let measured = |figure: &str, value| Measurement::new("W3", "INSERT").figure(figure, value);
+        assert_eq!(
+            worse(measured("RSS [MiB]", 1.0), measured("RSS [MiB]", 2.0)),
+            1
+        );
+        for figure in ["pings", "spread [%]", "idle CPU [%]", "CPU [%]", FDATASYNC] {
+            assert_eq!(
+                worse(measured(figure, 1.0), measured(figure, 2.0)),
+                0,
+                "{figure}"
+            );
+        }
+        let beside = |value| measured("RSS [MiB]", value).beside();
+        assert_eq!(worse(beside(1.0), beside(2.0)), 0);
+        let busy = measured("RSS [MiB]", 2.0).figure(FDATASYNC, 4_000.0);
+        assert_eq!(worse(measured("RSS [MiB]", 1.0), busy), 0);
+    }
+
+    #[test]
+    fn what_was_measured_twice_is_compared_in_turn() {
+        let twice = ["S2", "S2", "S3"].map(|scenario| Measurement::new(scenario, "20 subscribers"));
+        let keys = numbered(&twice).map(|(key, _)| (key.0, key.2));
+        assert_eq!(keys.collect::<Vec<_>>(), [("S2", 1), ("S2", 2), ("S3", 1)]);
+    }
+}

@@ -1,0 +1,229 @@
+//! `kalam bench`: measures a server that it starts itself, beside what the machine can do at best.
+//!
+//! The floors of the same run stand beside each scenario: a bare axum endpoint that answers the same bytes, a bare process
+//! that writes the same bytes to the same sockets, and `fdatasync` of a small append. All traffic stays on loopback and
+//! every loop ends after its seconds.
+#![cfg(target_os = "linux")]
+
+mod accounts;
+mod app_queries;
+mod baseline;
+mod compare_reports;
+mod disk;
+mod epoll;
+mod html_report;
+mod http_client;
+mod load_generator;
+mod peer;
+mod peer_comparison;
+mod report;
+mod row_marker;
+mod run_plan;
+mod scenario_catalog;
+mod scenarios;
+mod server_process;
+mod subscribers;
+mod table_setup;
+mod time_to_prompt;
+mod websocket_client;
+mod websocket_frame;
+
+use std::io::{IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use kalam_cli_common::bench_args::{Action, Args, Run};
+use kalam_cli_common::color::{Color, paint};
+use kalam_cli_common::find_binary::find_binary;
+use kalam_cli_common::text::{harmless, with_causes};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::report::{Quiet, Recorder, Report};
+use self::run_plan::Plan;
+use self::scenarios::{binaries, bulk_writes, live, reads, single_inserts, startup, stream_tables};
+
+/// Whatever keeps a measurement from its end. It is shown, and nobody decides by it.
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// Threads that send: more would take the processors from the server.
+const WORKERS: usize = 2;
+
+/// Exit code after a signal: 128 + SIGINT.
+const EXIT_INTERRUPTED: u8 = 130;
+
+// The arguments of `kalam bench`, plus those that `kalam` passes on. A doc comment would replace the help text.
+#[derive(Parser, Debug)]
+#[command(name = "kalam-bench", version, max_term_width = 100)]
+struct CommandLine {
+    /// When to use colours
+    #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
+    color: Color,
+    /// The `kalam` binary that L1 and I3 measure [default: next to this binary, or on the PATH]
+    #[arg(long, value_name = "FILE")]
+    shell: Option<PathBuf>,
+    #[command(flatten)]
+    bench: Args,
+}
+
+/// Parses the command line, runs the command and prints its error, if any.
+#[must_use]
+pub fn main() -> ExitCode {
+    let args = CommandLine::parse();
+    let outcome = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(WORKERS)
+        .enable_all()
+        .build()
+        .map_err(Failure::from)
+        .and_then(|runtime| runtime.block_on(dispatch(args.bench.action, args.shell)));
+    outcome.unwrap_or_else(|failure| {
+        let mut stderr = std::io::stderr().lock();
+        let label = paint(args.color, stderr.is_terminal()).error_label();
+        let _ = writeln!(stderr, "{label} {}", harmless(with_causes(&*failure)));
+        ExitCode::FAILURE
+    })
+}
+
+async fn dispatch(action: Action, shell: Option<PathBuf>) -> Result<ExitCode, Failure> {
+    match action {
+        Action::Run(run) => return measure(run, shell).await,
+        Action::List => print(&list())?,
+        Action::Compare { before, after } => {
+            let (text, worse) =
+                compare_reports::compare(&Report::read(&before)?, &Report::read(&after)?);
+            print(&text)?;
+            return Ok(ExitCode::from(u8::from(worse > 0)));
+        }
+        Action::StackScript => print(&peer::script())?,
+        Action::FloorServer { own_port } => baseline::serve(own_port).await?,
+        Action::FloorSockets {
+            own_port,
+            control_port,
+        } => baseline::sockets::serve(own_port, control_port)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print(text: &str) -> Result<(), Failure> {
+    let mut stdout = std::io::stdout().lock();
+    let written = stdout.write_all(text.as_bytes());
+    match written.and_then(|()| stdout.flush()) {
+        // Whoever read it has enough. The exit code says how it went.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+        written => Ok(written?),
+    }
+}
+
+fn list() -> String {
+    let mut table = comfy_table::Table::new();
+    table.load_preset(comfy_table::presets::NOTHING);
+    table.set_header(["scenario", "work", "to reach"]);
+    for entry in scenario_catalog::ALL {
+        table.add_row([entry.name, entry.work, entry.figure]);
+    }
+    format!("{table}\n")
+}
+
+async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> {
+    if let Some(unknown) = run
+        .scenarios
+        .iter()
+        .find(|name| !scenario_catalog::exists(name))
+    {
+        return Err(
+            format!("there is no scenario `{unknown}`; `kalam bench list` shows them").into(),
+        );
+    }
+    let mut plan = Plan {
+        server: server(run.server, shell.as_deref())?,
+        shell: shell.or_else(|| find_binary("kalam")),
+        folder: run.data_dir.unwrap_or_else(std::env::temp_dir),
+        duration: Duration::from_secs(run.seconds.into()),
+        wanted: run.scenarios,
+        sockets: run.sockets.map(|sockets| sockets as usize),
+        subscriptions: run.subscriptions as usize,
+        writers: run.writers as usize,
+        rows: run.rows,
+        rate: run.rate,
+        durability: run.durability,
+        peers: Vec::with_capacity(run.peer.len()),
+        recorder: Recorder::default(),
+    };
+    // These scenarios run last, so fail now instead of after all the others.
+    if plan.wants_any(&["L1", "I3"]) {
+        plan.shell()?;
+    }
+    if plan.is_durable() && disk::is_in_memory(&plan.folder)? {
+        let folder = plan.folder.display();
+        let message =
+            "is in memory, where no write is durable; --data-dir names a folder on a disk";
+        return Err(format!("{folder} {message}").into());
+    }
+    for address in &run.peer {
+        let peer = peer::Peer::open(address, plan.rows).await?;
+        plan.peers.push(peer);
+    }
+    epoll::raise_descriptor_limit()?;
+    let interrupted = listen_for_signals()?;
+    let before = Quiet::probe(&plan.folder)?;
+    let outcome = tokio::select! {
+        biased;
+        () = interrupted => Ok(ExitCode::from(EXIT_INTERRUPTED)),
+        outcome = scenarios(&plan) => outcome.map(|()| ExitCode::SUCCESS),
+    };
+    let after = Quiet::probe(&plan.folder)?;
+    // What was measured before a failure, or before Ctrl-C, is not lost.
+    let report = Report::new(before, after, plan.recorder.take())?;
+    if let Some(path) = &run.json {
+        write(path, &serde_json::to_vec_pretty(&report)?)?;
+    }
+    if let Some(path) = &run.html {
+        write(path, html_report::page(&report).as_bytes())?;
+    }
+    print(&report.text())?;
+    outcome
+}
+
+/// Returns a future that completes on SIGINT, SIGTERM or SIGHUP. Handling them lets the run stop its servers first.
+fn listen_for_signals() -> Result<impl Future<Output = ()>, Failure> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    })
+}
+
+fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+    std::fs::write(path, bytes).map_err(|error| format!("{}: {error}", path.display()).into())
+}
+
+async fn scenarios(plan: &Plan) -> Result<(), Failure> {
+    startup::run(plan).await?;
+    single_inserts::run(plan).await?;
+    reads::run(plan).await?;
+    reads::everyday(plan).await?;
+    bulk_writes::run(plan).await?;
+    if plan.wants("W7") {
+        stream_tables::run(plan).await?;
+    }
+    live::run(plan).await?;
+    binaries::run(plan).await
+}
+
+/// Returns the server binary: the one from `--server`, else the one next to `kalam` or this binary, else from `PATH`.
+fn server(given: Option<PathBuf>, shell: Option<&Path>) -> Result<PathBuf, Failure> {
+    const NAME: &str = "kalamdb-server";
+    let next_to_shell = shell.map(|shell| shell.with_file_name(NAME));
+    given
+        .or_else(|| next_to_shell.filter(|path| path.is_file()))
+        .or_else(|| find_binary(NAME))
+        .ok_or_else(|| {
+            format!("{NAME} was not found next to this binary or on the PATH; set its path with --server").into()
+        })
+}

@@ -1,0 +1,206 @@
+//! The stack: Node, PostgreSQL and `ws`, as people build it. The script is `stack.mjs`.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use serde_json::{Value as Json, json};
+
+use super::{
+    Change, Durability, PAGE, RANGE, Work, come_or_go, conversations, parent_of, spread,
+    spread_range,
+};
+use crate::Failure;
+use crate::app_queries::{self, Everyday};
+use crate::http_client::Client;
+use crate::row_marker::{TEXT, count};
+
+/// The server's program, to be run by Node.
+pub fn script() -> String {
+    include_str!("stack.mjs").replace(
+        "const everyday = []",
+        &format!("const everyday = {:#}", json!(app_queries::ALL)),
+    )
+}
+
+/// A script that answers.
+pub struct Stack {
+    pub port: u16,
+    pub node: u32,
+    pub postmaster: u32,
+}
+
+impl Stack {
+    pub async fn open(port: u16, rows: u64) -> Result<Self, Failure> {
+        let mut client = Client::connect(port).await?;
+        let fill = json!({"rows": rows, "conversations": conversations(rows), "body": TEXT});
+        let answer = call(&mut client, "POST", "/fill", fill.to_string().into()).await?;
+        let processes: Json = serde_json::from_slice(&answer)?;
+        let process = |name: &str| -> Result<u32, Failure> {
+            let pid = processes[name].as_u64();
+            let pid =
+                pid.ok_or_else(|| format!("it is not the script of this version: {processes}"))?;
+            Ok(u32::try_from(pid)?)
+        };
+        Ok(Self {
+            port,
+            node: process("node")?,
+            postmaster: parent_of(process("backend")?)?,
+        })
+    }
+
+    pub async fn worker(&self, work: Work, rows: u64) -> Result<StackWorker, Failure> {
+        Ok(StackWorker {
+            client: Client::connect(self.port).await?,
+            work,
+            rows,
+        })
+    }
+
+    pub async fn row(&self, id: u64) -> Result<[String; 3], Failure> {
+        let mut client = Client::connect(self.port).await?;
+        let answer = call(&mut client, "GET", &format!("/big/{id}"), Bytes::new()).await?;
+        let row: Json = serde_json::from_slice(&answer)?;
+        let text = |name: &str| match &row[name] {
+            Json::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        Ok([text("conversation_id"), text("author"), text("body")])
+    }
+
+    pub async fn page(&self, conversation: u64) -> Result<Vec<String>, Failure> {
+        self.ids(&format!("/chat/{conversation}")).await
+    }
+
+    pub async fn set_up(&self, query: &Everyday, rows: u64) -> Result<Vec<String>, Failure> {
+        let (path, groups) = (path_of(query, 0, rows), query.groups(rows));
+        let size = json!({"groups": groups, "last": groups * PAGE - 1});
+        call(
+            &mut Client::connect(self.port).await?,
+            "POST",
+            &path,
+            size.to_string().into(),
+        )
+        .await?;
+        self.ids(&path).await
+    }
+
+    async fn ids(&self, path: &str) -> Result<Vec<String>, Failure> {
+        let mut client = Client::connect(self.port).await?;
+        let answer = call(&mut client, "GET", path, Bytes::new()).await?;
+        let rows: Vec<Json> = serde_json::from_slice(&answer)?;
+        let ids = rows.iter().filter_map(|row| row["id"].as_str());
+        Ok(ids.map(str::to_owned).collect())
+    }
+
+    /// Sends a row to everybody who reads the feed.
+    pub async fn feed(client: &mut Client, row: Bytes) -> Result<(), Failure> {
+        call(client, "POST", "/feed", row).await?;
+        Ok(())
+    }
+
+    /// Reads the last rows of a conversation of the feed.
+    pub async fn page_of_feed(client: &mut Client, conversation: u64) -> Result<(), Failure> {
+        call(
+            client,
+            "GET",
+            &format!("/feed/{conversation}"),
+            Bytes::new(),
+        )
+        .await?;
+        Ok(())
+    }
+}
+
+fn path_of(query: &Everyday, n: u64, rows: u64) -> String {
+    let parameter = query.parameter(n, rows).map(|number| format!("/{number}"));
+    format!(
+        "/everyday/{}{}",
+        query.scenario,
+        parameter.unwrap_or_default()
+    )
+}
+
+async fn call(
+    client: &mut Client,
+    method: &str,
+    path: &str,
+    body: Bytes,
+) -> Result<Bytes, Failure> {
+    let (status, answer) = client.send(method, path, body).await?;
+    match status {
+        StatusCode::OK => Ok(answer),
+        _ => Err(format!(
+            "{method} {path}: {status}: {}",
+            String::from_utf8_lossy(&answer)
+        )
+        .into()),
+    }
+}
+
+/// The body of a row.
+pub fn row(id: u64, conversation: u64, author: u64, body: &str) -> Bytes {
+    json!({
+        "id": id.to_string(),
+        "conversation_id": conversation.to_string(),
+        "author": format!("author-{author}"),
+        "body": body,
+    })
+    .to_string()
+    .into()
+}
+
+/// One connection.
+pub struct StackWorker {
+    client: Client,
+    work: Work,
+    rows: u64,
+}
+
+impl StackWorker {
+    pub async fn operate(&mut self, n: u64) -> Result<(), Failure> {
+        let Self { work, rows, .. } = *self;
+        let message = |id: u64| row(id, id % 100, id % 50, TEXT);
+        let (method, path, body) = match work {
+            Work::Insert(durability) => {
+                let durability = match durability {
+                    Durability::Relaxed => "relaxed",
+                    Durability::Sync => "sync",
+                };
+                let path = format!("/messages?durability={durability}");
+                ("POST", path, message(n))
+            }
+            Work::Get => ("GET", format!("/big/{}", spread(n, rows)), Bytes::new()),
+            Work::Page => {
+                let conversation = spread(n, conversations(rows));
+                ("GET", format!("/chat/{conversation}"), Bytes::new())
+            }
+            Work::Everyday(query) => ("GET", path_of(query, n, rows), Bytes::new()),
+            Work::Update => {
+                let body = json!({"body": format!("{TEXT} {n}")}).to_string();
+                ("PATCH", format!("/big/{}", spread(n, rows)), body.into())
+            }
+            Work::ComeAndGo => match come_or_go(n, rows) {
+                Change::Come(id) => ("POST", "/big".to_owned(), message(id)),
+                Change::Go(id) => ("DELETE", format!("/big/{id}"), Bytes::new()),
+            },
+            Work::UpdateRange => {
+                let first = spread_range(n, rows);
+                let path = format!("/big?from={first}&to={}", first + RANGE);
+                let body = json!({"author": format!("author-{n}")}).to_string();
+                ("PATCH", path, body.into())
+            }
+        };
+        let answer = call(&mut self.client, method, &path, body).await?;
+        let is_right = match work {
+            Work::Get => count(&answer, br#""id":"#) == 1,
+            Work::Page => count(&answer, br#""id":"#) as u64 == PAGE,
+            Work::Everyday(query) => count(&answer, br#""id":"#) as u64 == query.rows,
+            _ => answer == format!(r#"{{"changed":{}}}"#, work.changes()),
+        };
+        if is_right {
+            Ok(())
+        } else {
+            let answer = String::from_utf8_lossy(&answer);
+            Err(format!("{method} {path} was answered with {answer}").into())
+        }
+    }
+}

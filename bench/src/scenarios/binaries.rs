@@ -1,0 +1,176 @@
+//! The programs themselves: L1, how long the shell takes, and I3, how large the binaries are.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+
+use crate::Failure;
+use crate::peer::Peer;
+use crate::report::{Measurement, micros};
+use crate::run_plan::Plan;
+use crate::server_process::{PASSWORD, ServerProcess};
+use crate::time_to_prompt;
+
+/// Runs of a program that are not counted.
+const WARM_UP: usize = 2;
+
+pub async fn run(plan: &Plan) -> Result<(), Failure> {
+    if plan.wants("L1") {
+        shell(plan).await?;
+    }
+    if plan.wants("I3") {
+        let mebibytes = |path: &Path| -> Result<f64, Failure> {
+            Ok(std::fs::metadata(path)?.len() as f64 / f64::from(1 << 20))
+        };
+        let sizes = Measurement::new("I3", "these binaries")
+            .figure("server [MiB]", mebibytes(&plan.server)?)
+            .figure("shell [MiB]", mebibytes(plan.shell()?)?);
+        plan.record(sizes);
+    }
+    Ok(())
+}
+
+async fn shell(plan: &Plan) -> Result<(), Failure> {
+    const VERSION: &[&str] = &["--version"];
+    let folder = plan.data_folder()?;
+    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+    let url = format!("http://127.0.0.1:{}", server.port);
+    let kalam = |arguments: &[&str]| -> Result<Command, Failure> {
+        let mut command = Command::new(plan.shell()?);
+        command
+            .args(arguments)
+            .env_remove("KALAM_TOKEN")
+            .env("KALAM_USER", "root")
+            .env("KALAM_PASSWORD", PASSWORD);
+        for variable in [
+            "HOME",
+            "XDG_CONFIG_HOME",
+            "XDG_CACHE_HOME",
+            "XDG_STATE_HOME",
+        ] {
+            command.env(variable, folder.path());
+        }
+        Ok(command)
+    };
+    let psql_program = psql_program();
+    let has_psql = is_there(&psql_program);
+    let psql = |name, arguments: &[&str]| {
+        let mut command = Command::new(&psql_program);
+        command.args(arguments);
+        Timed::to_its_end(name, command)
+    };
+
+    let ours = Timed::to_its_end("kalam --version", kalam(VERSION)?);
+    let others = has_psql.then(|| psql("psql --version", VERSION));
+    in_turns(plan, ours, others).await?;
+
+    let select = kalam(&["--url", &url, "-q", "-c", "SELECT 1"])?;
+    let ours = Timed::to_its_end("kalam -c 'SELECT 1'", select);
+    let place = plan.peers.iter().find_map(Peer::place);
+    let others = place.filter(|_| has_psql).map(|place| {
+        let arguments = ["-X", "-q", "-d", place, "-c", "SELECT 1"];
+        psql("psql -c 'SELECT 1'", &arguments)
+    });
+    in_turns(plan, ours, others).await?;
+
+    let ours = Timed {
+        name: "kalam, until its first prompt",
+        run: Box::new(|| time_to_prompt::time_to("root@", kalam(&["--url", &url])?)),
+    };
+    let first = plan.recorder.count();
+    in_turns(plan, ours, None).await?;
+    plan.recorder.amend(first, |measurement| {
+        let median = measurement
+            .latency
+            .as_ref()
+            .map_or(0, |latency| latency.p50);
+        measurement.add("start to prompt [ms]", median as f64 / 1e3);
+    });
+    Ok(())
+}
+
+/// Debian's `psql` is a script that looks for this one, which takes longer than the program itself.
+fn psql_program() -> PathBuf {
+    let versions = std::fs::read_dir("/usr/lib/postgresql");
+    let programs = versions.into_iter().flatten().flatten();
+    programs
+        .map(|version| version.path().join("bin/psql"))
+        .filter(|program| program.is_file())
+        .max()
+        .unwrap_or_else(|| PathBuf::from("psql"))
+}
+
+fn is_there(program: &Path) -> bool {
+    let mut command = Command::new(program);
+    command.arg("--version").stdout(Stdio::null());
+    command.status().is_ok()
+}
+
+/// Something that says how long it took.
+struct Timed<'a> {
+    name: &'a str,
+    run: Box<dyn FnMut() -> Result<Duration, Failure> + 'a>,
+}
+
+impl<'a> Timed<'a> {
+    fn to_its_end(name: &'a str, mut command: Command) -> Self {
+        // In a group of its own: Ctrl-C ends the run, not the program that is timed.
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .process_group(0);
+        let run = move || {
+            let begun = Instant::now();
+            let status = command.status()?;
+            if status.success() {
+                Ok(begun.elapsed())
+            } else {
+                Err(format!("{name} ended with {status}").into())
+            }
+        };
+        Self {
+            name,
+            run: Box::new(run),
+        }
+    }
+}
+
+/// Ours and, where there is one, what others use: one run each until the time is over.
+async fn in_turns(plan: &Plan, ours: Timed<'_>, others: Option<Timed<'_>>) -> Result<(), Failure> {
+    let mut all = Vec::new();
+    for timed in [Some(ours), others].into_iter().flatten() {
+        all.push((timed, Histogram::<u64>::new(3)?));
+    }
+    let begun = Instant::now();
+    let mut runs = 0;
+    while begun.elapsed() < plan.duration || runs <= WARM_UP {
+        runs += 1;
+        for (timed, times) in &mut all {
+            let elapsed = (timed.run)()?;
+            if runs > WARM_UP {
+                times.record(micros(elapsed))?;
+            }
+        }
+        // Nothing above waits, and Ctrl-C is heard only between two things that do.
+        tokio::task::yield_now().await;
+    }
+    let measured = |(timed, times): &(Timed<'_>, Histogram<u64>)| {
+        Measurement::new("L1", timed.name).latency(times)
+    };
+    let median = |times: &Histogram<u64>| times.value_at_quantile(0.5).max(1) as f64;
+    if let [ours, others @ ..] = all.as_slice() {
+        let mut measurement = measured(ours);
+        for (timed, times) in others {
+            let ratio = median(&ours.1) / median(times);
+            measurement = measurement.figure(&format!("p50 / {}", timed.name), ratio);
+        }
+        plan.record(measurement);
+        for others in others {
+            plan.record(measured(others).beside());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! X1: a chat. Users write to conversations, read the end of each, and get what the others write.
+
+use std::sync::Arc;
+
+use super::writers::{Rows, Run, of_stack, ours};
+use super::{PENDING_MAX, Stage, Table};
+use crate::Failure;
+use crate::peer::{Peer, Stack};
+use crate::report::Measurement;
+use crate::run_plan::Plan;
+use crate::subscribers::{Script, Start, Swarm, subscribe};
+
+const USERS: usize = 1_000;
+
+const USERS_PER_CONVERSATION: usize = 10;
+
+/// Of each side. Memory that grows does so from one to the next.
+const TURNS: usize = 4;
+
+/// The stack and those of its sockets that are open.
+struct Theirs<'a> {
+    stack: &'a Stack,
+    peer: &'a Peer,
+    swarm: Swarm,
+    run: Run,
+}
+
+pub async fn run(plan: &Plan) -> Result<(), Failure> {
+    let users = plan.sockets(USERS);
+    let conversations = users.div_ceil(USERS_PER_CONVERSATION);
+    let mut stage = Stage::start(plan).await?;
+    let message = move |user, _| {
+        let conversation = user % conversations;
+        let sql = format!("SELECT * FROM bench.chat WHERE conversation_id = {conversation}");
+        subscribe(&format!("k{conversation}"), &sql, Start::Nothing)
+    };
+    let script = stage.script(users, 1, Arc::new(message)).await?;
+    let rows = Rows {
+        table: Table::Chat,
+        targets: conversations as u64,
+        targets_per_socket: 1,
+        authorizations: Arc::clone(&script.authorizations),
+    };
+    let swarm = Swarm::start()?;
+    swarm.open(&script, users, PENDING_MAX).await?;
+    let mut theirs = Vec::new();
+    for peer in &plan.peers {
+        if let Peer::Stack(stack) = peer {
+            theirs.push(Theirs {
+                stack,
+                peer,
+                swarm: readers_of_stack(stack, users, conversations).await?,
+                run: Run::new()?,
+            });
+        }
+    }
+    let mut all = Run::new()?;
+    let mut memory = Vec::new();
+    for _ in 0..TURNS {
+        let (run, _) = ours(&stage, &swarm, &rows, plan.writers, plan.duration).await?;
+        all.add(&run)?;
+        memory.push(stage.server.memory_mib()?);
+        for theirs in &mut theirs {
+            let cpu = || theirs.peer.cpu();
+            let (writers, duration) = (plan.writers, plan.duration);
+            let run = of_stack(theirs.stack, &cpu, &theirs.swarm, &rows, writers, duration).await?;
+            theirs.run.add(&run)?;
+        }
+    }
+    let name = format!("{users} users, {conversations} conversations");
+    let mut measurement = measurement(&all, &name);
+    if let [first, .., last] = memory.as_slice() {
+        measurement = measurement
+            .figure("RSS [MiB]", *last)
+            .figure("RSS ratio", last / first);
+    }
+    for theirs in &theirs {
+        measurement = measurement
+            .figure("rate / stack", all.per_second() / theirs.run.per_second())
+            .figure("CPU / stack", all.cpu_each() / theirs.run.cpu_each());
+    }
+    plan.record(measurement);
+    for theirs in &theirs {
+        plan.record(self::measurement(&theirs.run, &format!("stack: {name}")).beside());
+    }
+    Ok(())
+}
+
+/// Latency is from a message's sending to its arrival at each reader.
+fn measurement(run: &Run, name: &str) -> Measurement {
+    let slowest = run.latency.value_at_quantile(0.99) as f64 / 1e3;
+    run.measurement("X1", name).figure("p99 [ms]", slowest)
+}
+
+async fn readers_of_stack(
+    stack: &Stack,
+    users: usize,
+    conversations: usize,
+) -> Result<Swarm, Failure> {
+    let message = move |user, _| {
+        let conversation = user % conversations;
+        format!(r#"{{"type":"subscribe","conversation":{conversation}}}"#)
+    };
+    let script = Script {
+        port: stack.port,
+        authorizations: Arc::new(["Bearer anybody".to_owned()]),
+        subscriptions: 1,
+        message: Arc::new(message),
+    };
+    let swarm = Swarm::start()?;
+    swarm.open(&script, users, PENDING_MAX).await?;
+    Ok(swarm)
+}

@@ -1,0 +1,188 @@
+//! Reads over HTTP: R1 by key, R2 the end of a conversation, R4 many rows, R5 to R7 through indexes, G1 groups.
+
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+
+use crate::http_client::{Client, body};
+use crate::load_generator::Answer;
+use crate::peer::{PAGE, Peer, Work, conversations, spread};
+use crate::peer_comparison::Contest;
+use crate::run_plan::Plan;
+use crate::server_process::ServerProcess;
+use crate::table_setup::{PAGE_OF_CHAT, create_tables, load_rows, message, message_in};
+use crate::{Failure, app_queries};
+use kalam_cli_common::text::counted;
+
+pub async fn run(plan: &Plan) -> Result<(), Failure> {
+    if !plan.wants_any(&["R1", "R2", "R4", "G1"]) {
+        return Ok(());
+    }
+    let folder = plan.data_folder()?;
+    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+    let mut root = Client::sign_in(server.port).await?;
+    create_tables(&mut root).await?;
+    if plan.wants("R1") {
+        by_key(plan, &server, &mut root).await?;
+    }
+    if plan.wants("R2") {
+        last_of_conversation(plan, &server, &mut root).await?;
+    }
+    if plan.wants_any(&["R4", "G1"]) {
+        scans(plan, &server, &mut root).await?;
+    }
+    Ok(())
+}
+
+/// R4 beside the peers, and R5 to R7, each with a server of its own.
+pub async fn everyday(plan: &Plan) -> Result<(), Failure> {
+    for query in app_queries::ALL
+        .iter()
+        .filter(|query| plan.wants(query.scenario))
+    {
+        let (folder, rows) = (plan.data_folder()?, plan.rows);
+        let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+        let mut root = Client::sign_in(server.port).await?;
+        for sql in query.setup(rows) {
+            root.sql(&sql, json!([])).await?;
+        }
+        let params = move |n| json!(query.parameter(n, rows).as_slice());
+        let answer = root.sql(query.sql, params(0)).await?;
+        for peer in &plan.peers {
+            same_ids(&answer, peer, peer.set_up(query, rows).await?)?;
+        }
+        server.settle().await?;
+        let contest = Contest {
+            scenario: query.scenario,
+            name: &format!("{}, 32 clients", query.name),
+            clients: 32,
+            first: 0,
+            rows: query.rows,
+            work: Some(Work::Everyday(query)),
+            make: Arc::new(move |n| body(query.sql, params(n))),
+            answer: Answer::Rows(query.rows),
+        };
+        contest.run(plan, &server, &root).await?;
+    }
+    Ok(())
+}
+
+/// R1: rows by their key, the same ones as the peers have.
+async fn by_key(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
+    const SELECT: &str = "SELECT * FROM bench.big WHERE id = $1";
+    let rows = plan.rows;
+    load_rows(root, "bench.big", rows, message).await?;
+    same_row(plan, root, rows - 1).await?;
+    // Compaction of what was loaded is no work of the reads.
+    server.settle().await?;
+    for clients in [1, 32] {
+        let contest = Contest {
+            scenario: "R1",
+            name: &format!("by key, {}", counted(clients as u64, "client")),
+            clients,
+            first: 0,
+            rows: 1,
+            work: Some(Work::Get),
+            make: Arc::new(move |n| body(SELECT, json!([spread(n, rows).to_string()]))),
+            answer: Answer::Rows(1),
+        };
+        contest.run(plan, server, root).await?;
+    }
+    Ok(())
+}
+
+/// What is compared must be the same.
+async fn same_row(plan: &Plan, root: &mut Client, id: u64) -> Result<(), Failure> {
+    let sql = "SELECT conversation_id, author, body FROM bench.big WHERE id = $1";
+    let answer = root.sql(sql, json!([id.to_string()])).await?;
+    let ours = &answer["results"][0]["rows"][0];
+    for peer in &plan.peers {
+        if let Some(theirs) = peer.row(id).await?
+            && *ours != json!(theirs)
+        {
+            return Err(format!("{} has {theirs:?} where {ours} is", peer.name()).into());
+        }
+    }
+    Ok(())
+}
+
+/// R2: the last messages of a conversation, which the primary key has together.
+async fn last_of_conversation(
+    plan: &Plan,
+    server: &ServerProcess,
+    root: &mut Client,
+) -> Result<(), Failure> {
+    let conversations = conversations(plan.rows);
+    let message = move |n| message_in(n, conversations);
+    load_rows(root, "bench.chat", plan.rows, message).await?;
+    same_page(plan, root).await?;
+    server.settle().await?;
+    let contest = Contest {
+        scenario: "R2",
+        name: &format!("last {PAGE} of a conversation, 32 clients"),
+        clients: 32,
+        first: 0,
+        rows: PAGE,
+        work: Some(Work::Page),
+        make: Arc::new(move |n| body(PAGE_OF_CHAT, json!([spread(n, conversations).to_string()]))),
+        answer: Answer::Rows(PAGE),
+    };
+    contest.run(plan, server, root).await
+}
+
+async fn same_page(plan: &Plan, root: &mut Client) -> Result<(), Failure> {
+    let answer = root.sql(PAGE_OF_CHAT, json!(["0"])).await?;
+    for peer in &plan.peers {
+        same_ids(&answer, peer, peer.page(0).await?)?;
+    }
+    Ok(())
+}
+
+fn same_ids(answer: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(), Failure> {
+    let rows = answer["results"][0]["rows"].as_array();
+    let ours: Vec<&Json> = rows.into_iter().flatten().map(|row| &row[0]).collect();
+    match theirs {
+        Some(theirs) if json!(ours) != json!(theirs) => {
+            Err(format!("{} has {theirs:?} where {ours:?} is", peer.name()).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// R4: 200 and 10,000 rows; G1: GROUP BY over 10,000 hot rows.
+async fn scans(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
+    load_rows(root, "bench.ten", 10_000, message).await?;
+    const FEW: &str = "SELECT * FROM bench.ten LIMIT 200";
+    const MANY: &str = "SELECT * FROM bench.ten";
+    const GROUPS: &str =
+        "SELECT author, count(*), avg(length(body)) FROM bench.ten GROUP BY author";
+    for (scenario, name, rows, answer, sql) in [
+        ("R4", "200 rows", 200, Answer::Rows(200), FEW),
+        ("R4", "200 rows as Arrow", 200, Answer::ArrowRows(200), FEW),
+        ("R4", "10,000 rows", 10_000, Answer::Rows(10_000), MANY),
+        (
+            "R4",
+            "10,000 rows as Arrow",
+            10_000,
+            Answer::ArrowRows(10_000),
+            MANY,
+        ),
+        ("G1", "GROUP BY", 10_000, Answer::Rows(50), GROUPS),
+    ] {
+        if !plan.wants(scenario) {
+            continue;
+        }
+        let contest = Contest {
+            scenario,
+            name,
+            clients: 1,
+            first: 0,
+            rows,
+            work: None,
+            make: Arc::new(move |_| body(sql, json!([]))),
+            answer,
+        };
+        contest.run(plan, server, root).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! I1, how long a server takes to start, and I2, what it needs while nobody asks.
+
+use hdrhistogram::Histogram;
+use serde_json::json;
+
+use crate::Failure;
+use crate::accounts::create_users;
+use crate::http_client::Client;
+use crate::report::{Measurement, micros};
+use crate::run_plan::Plan;
+use crate::server_process::ServerProcess;
+
+/// Starts whose median counts.
+const STARTS: usize = 5;
+
+const TABLES: usize = 1_000;
+
+/// Each is a change of its own: a million would take longer to make than everything else that is measured.
+const USERS_MAX: u64 = 10_000;
+
+/// What the server finds when it starts.
+#[derive(Clone, Copy, Debug)]
+enum Contents {
+    Nothing,
+    Tables,
+    Users,
+}
+
+pub async fn run(plan: &Plan) -> Result<(), Failure> {
+    if plan.wants("I1") {
+        for contents in [Contents::Nothing, Contents::Tables, Contents::Users] {
+            start(plan, contents).await?;
+        }
+    }
+    if plan.wants("I2") {
+        idle(plan).await?;
+    }
+    Ok(())
+}
+
+/// I1: from the start of the process to its first answer.
+async fn start(plan: &Plan, contents: Contents) -> Result<(), Failure> {
+    let folder = plan.data_folder()?;
+    let start = || ServerProcess::start(&plan.server, folder.path(), "relaxed");
+    let mut server = start().await?;
+    let mut root = Client::sign_in(server.port).await?;
+    let (name, figure) = match contents {
+        Contents::Nothing => ("an empty server".to_owned(), "start [ms]"),
+        Contents::Tables => {
+            create_empty_tables(&mut root).await?;
+            (format!("{TABLES} tables"), "start with tables [ms]")
+        }
+        Contents::Users => {
+            let users = plan.rows.min(USERS_MAX);
+            create_users(&mut root, usize::try_from(users)?).await?;
+            (format!("{users} users"), "start with users [ms]")
+        }
+    };
+    // The first start writes to files what was in the log alone.
+    drop(server);
+    server = start().await?;
+    let mut times = Histogram::new(3)?;
+    for _ in 0..STARTS {
+        drop(server);
+        server = start().await?;
+        times.record(micros(server.start_time))?;
+    }
+    let median = times.value_at_quantile(0.5) as f64 / 1e3;
+    let started = Measurement::new("I1", name).latency(&times);
+    plan.record(started.figure(figure, median));
+    Ok(())
+}
+
+async fn create_empty_tables(root: &mut Client) -> Result<(), Failure> {
+    const TABLES_PER_REQUEST: usize = 100;
+    root.sql("CREATE NAMESPACE bench", json!(null)).await?;
+    let numbers: Vec<usize> = (0..TABLES).collect();
+    for numbers in numbers.chunks(TABLES_PER_REQUEST) {
+        let statements = numbers.iter().map(|number| {
+            format!("CREATE TABLE bench.t{number} (id BIGINT PRIMARY KEY, body TEXT)")
+        });
+        let statements: Vec<String> = statements.collect();
+        root.sql(&statements.join("; "), json!(null)).await?;
+    }
+    Ok(())
+}
+
+/// I2: an empty server that nobody asks.
+async fn idle(plan: &Plan) -> Result<(), Failure> {
+    let folder = plan.data_folder()?;
+    let server = ServerProcess::start(&plan.server, folder.path(), "sync").await?;
+    server.settle().await?;
+    let before = server.cpu()?;
+    tokio::time::sleep(plan.duration).await;
+    let busy = (server.cpu()? - before).as_secs_f64() / plan.duration.as_secs_f64();
+    let idle = Measurement::new("I2", "an empty server")
+        .figure("RSS [MiB]", server.memory_mib()?)
+        .figure("CPU [%]", busy * 100.0);
+    plan.record(idle);
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! W7: rows that expire while others come.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::Failure;
+use crate::disk;
+use crate::http_client::{Client, body};
+use crate::load_generator::{Answer, MakeBody};
+use crate::peer_comparison::Contest;
+use crate::run_plan::Plan;
+use crate::server_process::ServerProcess;
+use crate::table_setup::{create_tables, values};
+
+/// Rows of a batch.
+const BATCH: u64 = 100;
+
+/// What the server occupies.
+struct Size {
+    memory_mib: f64,
+    disk_mib: f64,
+}
+
+pub async fn run(plan: &Plan) -> Result<(), Failure> {
+    let folder = plan.data_folder()?;
+    let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
+    let mut root = Client::sign_in(server.port).await?;
+    create_tables(&mut root).await?;
+    // Each measurement lasts for several of them.
+    let ttl = (plan.duration / 3).clamp(Duration::from_secs(1), Duration::from_secs(5));
+    let sql = format!(
+        "CREATE TABLE bench.events (sensor TEXT, reading DOUBLE) WITH (TYPE='STREAM', TTL_SECONDS={})",
+        ttl.as_secs()
+    );
+    root.sql(&sql, json!(null)).await?;
+    let mut sizes = Vec::new();
+    for (name, rows) in [
+        ("STREAM rows, 32 clients", 1),
+        ("STREAM batches of 100, 32 clients", BATCH),
+        ("STREAM batches of 100, after as many", BATCH),
+    ] {
+        let first = plan.recorder.count();
+        let contest = Contest {
+            scenario: "W7",
+            name,
+            clients: 32,
+            first: 0,
+            rows,
+            work: None,
+            make: insert(rows),
+            answer: Answer::Rows(rows),
+        };
+        contest.run(plan, &server, &root).await?;
+        let disk_mib = disk::bytes_in(folder.path())? as f64 / f64::from(1 << 20);
+        let single = plan.recorder.rate_of("W1");
+        plan.recorder.amend(first, |measurement| {
+            let rate = measurement.per_second.zip(single);
+            if let Some((rate, single)) = rate {
+                measurement.add("rows/s / W1", rate * rows as f64 / single);
+            }
+            measurement.add("disk [MiB]", disk_mib);
+        });
+        sizes.push(Size {
+            memory_mib: server.memory_mib()?,
+            disk_mib,
+        });
+    }
+    // Rows of the second measurement have expired by the end of the third.
+    if let [_, before, after] = sizes.as_slice() {
+        let last = plan.recorder.count() - 1;
+        plan.recorder.amend(last, |measurement| {
+            measurement.add("RSS ratio", after.memory_mib / before.memory_mib);
+            measurement.add("disk ratio", after.disk_mib / before.disk_mib);
+        });
+    }
+    Ok(())
+}
+
+fn insert(rows: u64) -> MakeBody {
+    let values = values(rows, 2);
+    let sql = format!("INSERT INTO bench.events (sensor, reading) {values}");
+    let event = |n: u64| {
+        [
+            json!(format!("sensor-{}", n % 1_000)),
+            json!(n as f64 / 8.0),
+        ]
+    };
+    Arc::new(move |n| {
+        let events = (n * rows..(n + 1) * rows).flat_map(event);
+        body(&sql, events.collect())
+    })
+}

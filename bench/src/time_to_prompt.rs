@@ -1,0 +1,101 @@
+//! How long a program takes to its first prompt, in a terminal of its own.
+
+use std::fs::File;
+use std::io::{Read as _, Write as _};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::Failure;
+use crate::row_marker::find;
+
+/// A program asks for the place of its cursor, and waits for the answer.
+const WHERE_IS_THE_CURSOR: &[u8] = b"\x1b[6n";
+const AT_THE_TOP: &[u8] = b"\x1b[1;1R";
+
+/// No program takes this long on any machine.
+const PATIENCE_MS: libc::c_int = 60_000;
+
+/// From the start of the process until it has written `prompt`.
+pub fn time_to(prompt: &str, mut command: Command) -> Result<Duration, Failure> {
+    let (mut terminal, inside) = terminal()?;
+    command
+        .env("TERM", "xterm-256color")
+        .stdin(inside.try_clone()?)
+        .stdout(inside.try_clone()?)
+        .stderr(inside);
+    // SAFETY: both calls may be made between fork and exec: they make the terminal that of a new session.
+    unsafe {
+        command.pre_exec(|| {
+            if libc::setsid() < 0 || libc::ioctl(0, libc::TIOCSCTTY, 0) < 0 {
+                return Err(std::io::Error::last_os_error());
+            }
+            Ok(())
+        });
+    }
+    let begun = Instant::now();
+    let mut child = command.spawn()?;
+    // It would keep the terminal open after the program's end.
+    drop(command);
+    let seen = wait_for(prompt, &mut terminal);
+    let elapsed = begun.elapsed();
+    child.kill()?;
+    child.wait()?;
+    seen.map(|()| elapsed)
+}
+
+fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
+    let mut screen = Vec::new();
+    let mut buffer = [0; 4_096];
+    while find(&screen, prompt.as_bytes()).is_none() {
+        let mut ready = libc::pollfd {
+            fd: terminal.as_raw_fd(),
+            events: libc::POLLIN,
+            revents: 0,
+        };
+        // SAFETY: the call reads and writes the one structure that it is given.
+        let readable = unsafe { libc::poll(&raw mut ready, 1, PATIENCE_MS) } == 1;
+        // An error too says that nobody has the terminal open any more.
+        let bytes = if readable {
+            terminal.read(&mut buffer).unwrap_or_default()
+        } else {
+            0
+        };
+        if bytes == 0 {
+            let text = String::from_utf8_lossy(&screen);
+            return Err(format!("no prompt came: {text}").into());
+        }
+        if find(&buffer[..bytes], WHERE_IS_THE_CURSOR).is_some() {
+            terminal.write_all(AT_THE_TOP)?;
+        }
+        screen.extend_from_slice(&buffer[..bytes]);
+    }
+    Ok(())
+}
+
+/// A terminal: the side that a person has, and the side that a program has.
+fn terminal() -> Result<(File, OwnedFd), Failure> {
+    let (mut outside, mut inside) = (0, 0);
+    let size = libc::winsize {
+        ws_row: 24,
+        ws_col: 80,
+        ws_xpixel: 0,
+        ws_ypixel: 0,
+    };
+    // SAFETY: the places are there, and a null pointer stands for a name and settings that nobody asks for.
+    let made = unsafe {
+        libc::openpty(
+            &raw mut outside,
+            &raw mut inside,
+            std::ptr::null_mut(),
+            std::ptr::null(),
+            &raw const size,
+        )
+    };
+    if made != 0 {
+        return Err(std::io::Error::last_os_error().into());
+    }
+    // SAFETY: the call made both, and nobody else has them.
+    Ok(unsafe { (File::from_raw_fd(outside), OwnedFd::from_raw_fd(inside)) })
+}

@@ -1,0 +1,193 @@
+//! `kalam bench`: every scenario works. How fast is nothing that a test could say.
+#![cfg(target_os = "linux")]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod launcher;
+mod sandbox;
+
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+
+use serde_json::Value as Json;
+
+use crate::sandbox::{Sandbox, server_binary};
+
+/// Small enough for any machine, and on a disk.
+const SMALL: [&str; 12] = [
+    "--data-dir",
+    env!("CARGO_TARGET_TMPDIR"),
+    "--seconds",
+    "2",
+    "--rows",
+    "2500",
+    "--sockets",
+    "20",
+    "--subscriptions",
+    "5",
+    "--writers",
+    "2",
+];
+
+fn report(sandbox: &Sandbox, scenarios: &[&str], more: &[&str], name: &str) -> Json {
+    let path = sandbox.path(name);
+    let server_path = server_binary();
+    let mut args = vec!["bench", "run"];
+    args.extend(scenarios);
+    args.extend(SMALL);
+    args.extend(more);
+    args.extend(["--server", server_path.to_str().unwrap()]);
+    args.extend(["--json", path.to_str().unwrap()]);
+    let table = sandbox.out(&args);
+    assert!(table.starts_with("KalamDB "), "{table}");
+    serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
+}
+
+#[test]
+fn every_scenario_runs_and_is_reported() {
+    let sandbox = Sandbox::new();
+    let page = sandbox.path("report.html");
+    let report = report(
+        &sandbox,
+        &[],
+        &["--html", page.to_str().unwrap()],
+        "all.json",
+    );
+    let measured: BTreeSet<&str> = report["measurements"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .inspect(|measurement| {
+            assert!(
+                measurement["operations"].as_u64() > Some(0),
+                "{measurement}"
+            );
+        })
+        .map(|measurement| measurement["scenario"].as_str().unwrap())
+        .collect();
+    let list = sandbox.out(&["bench", "list"]);
+    let listed: BTreeSet<&str> = list
+        .lines()
+        .skip(1)
+        .map(|line| line.split_whitespace().next().unwrap())
+        .collect();
+    assert_eq!(measured, listed);
+    let page = std::fs::read_to_string(page).unwrap();
+    assert!(page.contains("<svg") && page.ends_with("</html>\n"));
+
+    let path = sandbox.path("all.json");
+    let path = path.to_str().unwrap();
+    let same = sandbox.out(&["bench", "compare", path, path]);
+    assert!(same.contains("1.00"), "{same}");
+    assert!(
+        !same.contains("worse") && !same.contains("better"),
+        "{same}"
+    );
+}
+
+#[test]
+fn an_open_loop_keeps_its_rate() {
+    let sandbox = Sandbox::new();
+    let report = report(&sandbox, &["W1"], &["--rate", "100"], "open.json");
+    let inserts = report["measurements"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|measurement| measurement["scenario"] == "W1")
+        .unwrap();
+    // 100 a second for two seconds, and no more however fast the machine is.
+    assert_eq!(inserts["operations"], 200);
+}
+
+#[test]
+fn ctrl_c_keeps_what_was_measured_and_leaves_no_data() {
+    let sandbox = Sandbox::new();
+    let (data, json) = (sandbox.path("data-of-bench"), sandbox.path("cut.json"));
+    std::fs::create_dir(&data).unwrap();
+    let mut run = sandbox
+        .kalam()
+        .args([
+            "bench",
+            "run",
+            "I1",
+            "I2",
+            "--seconds",
+            "86400",
+            "--rows",
+            "1000",
+        ])
+        .arg("--server")
+        .arg(server_binary())
+        .arg("--data-dir")
+        .arg(&data)
+        .arg("--json")
+        .arg(&json)
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut said = BufReader::new(run.stderr.take().unwrap()).lines();
+    assert!(said.any(|line| line.unwrap().starts_with("I1 ")));
+    // SAFETY: the call only sends a signal, to a process that nobody has waited for yet.
+    assert_eq!(
+        unsafe { libc::kill(run.id().cast_signed(), libc::SIGINT) },
+        0
+    );
+    assert_eq!(run.wait().unwrap().code(), Some(130));
+    let report: Json = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
+    assert_eq!(report["measurements"][0]["scenario"], "I1");
+    assert_eq!(std::fs::read_dir(data).unwrap().count(), 0);
+}
+
+#[test]
+fn the_shell_does_not_find_servers_under_test() {
+    let sandbox = Sandbox::new();
+    sandbox.register_server();
+    report(&sandbox, &["I2"], &[], "idle.json");
+    let announced = std::fs::read_dir(sandbox.path("config/kalamdb/servers")).unwrap();
+    assert_eq!(announced.count(), 1);
+}
+
+#[test]
+fn the_stack_can_be_started_from_what_is_printed() {
+    let sandbox = Sandbox::new();
+    let script = sandbox.out(&["bench", "stack-script"]);
+    for part in ["npm install pg ws", "DATABASE_URL", "server.listen("] {
+        assert!(script.contains(part), "{part}");
+    }
+}
+
+#[test]
+fn what_cannot_be_measured_is_said() {
+    let sandbox = Sandbox::new();
+    for (args, message) in [
+        (&["bench", "run", "W99"][..], "there is no scenario `W99`"),
+        (
+            &["bench", "run", "W1", "--server", "/no/such/program"][..],
+            "No such file",
+        ),
+        (
+            &["bench", "compare", "/no/such/file", "x"][..],
+            "/no/such/file",
+        ),
+        (&["bench", "run", "--rate", "0"][..], "more than 0"),
+        (
+            &["bench", "run", "W3", "--data-dir", "/dev/shm"][..],
+            "/dev/shm is in memory",
+        ),
+        // Nobody listens at the first port.
+        (
+            &["bench", "run", "W1", "--peer", "stack=1"][..],
+            "stack on port 1: ",
+        ),
+        (
+            &["bench", "run", "W1", "--peer", "mysql"][..],
+            "the peers are `postgres`, `stack` and `redis`",
+        ),
+    ] {
+        let output = sandbox.run(args);
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert!(text.contains(message), "{args:?}: {text}");
+        assert!(!output.status.success());
+    }
+}

@@ -1,0 +1,54 @@
+//! Coloured terminal output: the `--color` option and the `NO_COLOR` environment variable.
+
+use clap::ValueEnum;
+use nu_ansi_term::{Color as AnsiColor, Style};
+
+/// When there are colours.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Color {
+    /// On a terminal, unless NO_COLOR is set
+    Auto,
+    Always,
+    Never,
+}
+
+/// Whether there are colours.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Paint {
+    Plain,
+    Colored,
+}
+
+impl Paint {
+    /// `text` in a style, or as it is.
+    #[must_use]
+    pub fn apply(self, style: Style, text: &str) -> String {
+        match self {
+            Self::Plain => text.to_owned(),
+            Self::Colored => style.paint(text).to_string(),
+        }
+    }
+
+    /// Returns the `error:` prefix of an error message.
+    #[must_use]
+    pub fn error_label(self) -> String {
+        self.apply(Style::new().fg(AnsiColor::Red).bold(), "error:")
+    }
+}
+
+/// Whether something is coloured that does, or does not, go to a terminal.
+#[must_use]
+pub fn paint(color: Color, terminal: bool) -> Paint {
+    let colored = match color {
+        Color::Always => true,
+        Color::Never => false,
+        Color::Auto => {
+            terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+        }
+    };
+    if colored {
+        Paint::Colored
+    } else {
+        Paint::Plain
+    }
+}
