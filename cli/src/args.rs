@@ -1,14 +1,12 @@
 //! What the user typed: the grammar of the command line. What it means is `settings.rs`' and the subcommands' affair.
 
-use std::path::PathBuf;
-
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{
-    ArgMatches, Args as ClapArgs, CommandFactory as _, FromArgMatches as _, Parser, Subcommand,
-    ValueEnum,
-};
-use kalam_cli_common::color::Color;
+use clap::{ArgMatches, Args as _, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
+use crate::connection::Connection;
+use crate::run_sql::{Script, Source};
+use crate::{codegen, doctor, login, manual, transfer};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,178 +30,22 @@ pub struct Args {
     pub subcommand: Option<Command>,
 }
 
-/// Which server, and as whom.
-#[derive(ClapArgs, Clone, Debug, Default)]
-#[command(next_help_heading = "Connection")]
-pub struct Connection {
-    /// Address of the server, such as http://127.0.0.1:8080
-    #[arg(long, global = true, env = "KALAM_URL", value_name = "URL")]
-    pub url: Option<String>,
-    /// Name or address of the server's machine
-    #[arg(long, short = 'H', global = true, value_name = "HOST")]
-    pub host: Option<String>,
-    /// Its port [default: 8080]
-    #[arg(long, short = 'P', global = true, value_name = "PORT")]
-    pub port: Option<u16>,
-    /// Who signs in
-    #[arg(
-        long,
-        short = 'u',
-        global = true,
-        env = "KALAM_USER",
-        value_name = "NAME"
-    )]
-    pub user: Option<String>,
-    /// The password; without it the saved one is taken, or asked for
-    #[arg(
-        long,
-        global = true,
-        env = "KALAM_PASSWORD",
-        hide_env_values = true,
-        value_name = "PASSWORD"
-    )]
-    pub password: Option<String>,
-    /// A token instead of user and password
-    #[arg(
-        long,
-        global = true,
-        env = "KALAM_TOKEN",
-        hide_env_values = true,
-        value_name = "JWT"
-    )]
-    pub token: Option<String>,
-    /// A login that `kalam login` saved
-    #[arg(
-        long,
-        short = 'i',
-        global = true,
-        env = "KALAM_INSTANCE",
-        value_name = "NAME"
-    )]
-    pub instance: Option<String>,
-}
-
-/// What runs, and how its results look.
-#[derive(ClapArgs, Clone, Debug)]
-#[command(next_help_heading = "Statements")]
-pub struct Script {
-    /// Run statements or a \command and exit; may be repeated
-    #[arg(long, short = 'c', value_name = "SQL")]
-    pub command: Vec<String>,
-    /// Run a file, or standard input for `-`, and exit; may be repeated
-    #[arg(long, short = 'f', value_name = "FILE")]
-    pub file: Vec<PathBuf>,
-    /// Value of $1, $2, … in the order given: JSON where it reads as such, else text
-    #[arg(
-        long = "param",
-        short = 'p',
-        value_name = "VALUE",
-        allow_hyphen_values = true
-    )]
-    pub params: Vec<String>,
-    /// Value of :NAME in statements
-    #[arg(long = "set", short = 'v', value_name = "NAME=VALUE", value_parser = assignment)]
-    pub variables: Vec<(String, String)>,
-    /// Namespace of names without one
-    #[arg(long, short = 'n', value_name = "NAMESPACE")]
-    pub namespace: Option<String>,
-    /// How results are written
-    #[arg(
-        long,
-        short = 'F',
-        value_enum,
-        default_value = "table",
-        value_name = "FORMAT"
-    )]
-    pub format: Format,
-    /// Write results to a file instead of standard output
-    #[arg(long, short = 'o', value_name = "FILE")]
-    pub output: Option<PathBuf>,
-    /// What follows a statement that failed
-    #[arg(long, value_enum, default_value = "stop", value_name = "ACTION")]
-    pub on_error: OnError,
-    /// Do not ask before statements that change or drop a whole table
-    #[arg(long, short = 'y')]
-    pub yes: bool,
-    /// Only results and errors: no counts, no messages
-    #[arg(long, short = 'q')]
-    pub quiet: bool,
-    /// Show how long each statement took
-    #[arg(long)]
-    pub timing: bool,
-    /// Colours
-    #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
-    pub color: Color,
-}
-
-/// How results are written.
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    /// Aligned columns with lines
-    Table,
-    /// One line a cell
-    Expanded,
-    /// An array of objects for each result
-    Json,
-    /// One object a line
-    Ndjson,
-    /// RFC 4180, with a header
-    Csv,
-    /// A table for documents
-    Markdown,
-}
-
-/// What follows a statement that failed.
-#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnError {
-    /// End with exit code 1
-    Stop,
-    /// Go on with the next statement, and end with exit code 1
-    Continue,
-}
-
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    Import(Box<crate::transfer::import::Args>),
-    Export(crate::transfer::export::Args),
+    Import(Box<transfer::import::Args>),
+    Export(transfer::export::Args),
     #[cfg(target_os = "linux")]
     Bench(Box<kalam_cli_common::bench_args::Args>),
-    Doctor(crate::doctor::Args),
-    Gen(crate::codegen::Args),
+    Doctor(doctor::Args),
+    Gen(codegen::Args),
     /// Save a login, so that `--instance NAME` or plain `kalam` uses it
-    Login(Login),
+    Login(login::LoginArgs),
     /// Forget a saved login
-    Logout(Logout),
+    Logout(login::LogoutArgs),
     /// Print a completion script for a shell
-    Completions {
-        #[arg(value_enum)]
-        shell: clap_complete::Shell,
-    },
+    Completions(manual::CompletionsArgs),
     /// Print the manual page, or that of a command
-    Man {
-        /// Such as `import` or `bench run`
-        command: Vec<String>,
-    },
-}
-
-#[derive(ClapArgs, Debug)]
-pub struct Login {
-    /// What to call it; `default` is taken when nothing else says where to connect
-    #[arg(default_value = "default")]
-    pub name: String,
-}
-
-#[derive(ClapArgs, Debug)]
-pub struct Logout {
-    #[arg(default_value = "default")]
-    pub name: String,
-}
-
-/// One thing to run, in the order in which `-c` and `-f` stood.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
-    Text(String),
-    File(PathBuf),
+    Man(manual::ManArgs),
 }
 
 impl Args {
@@ -219,7 +61,9 @@ impl Args {
         if let Some(command) = &args.subcommand {
             command.refuse_unused(matches)?;
         }
-        args.connection.put_before_environment(matches)?;
+        args.connection
+            .put_before_environment(matches)
+            .map_err(|problem| Self::command().error(ErrorKind::ArgumentConflict, problem))?;
         let sources = args.script.sources(matches);
         Ok((args, sources))
     }
@@ -257,64 +101,9 @@ impl Command {
             }
             #[cfg(target_os = "linux")]
             Self::Bench(_) => false,
-            Self::Logout(_) | Self::Completions { .. } | Self::Man { .. } => false,
+            Self::Logout(_) | Self::Completions(_) | Self::Man(_) => false,
         }
     }
-}
-
-/// Options that say the same in other ways, each with those that it excludes.
-const EXCLUSIVE: [(&str, &[&str]); 3] = [
-    ("url", &["host", "port", "instance"]),
-    ("instance", &["host", "port"]),
-    ("token", &["user", "password"]),
-];
-
-impl Connection {
-    /// Drops what the environment says where options say it in another way. Only options can contradict each other.
-    fn put_before_environment(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        let typed = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
-        for (option, others) in EXCLUSIVE {
-            if let Some(other) = others.iter().find(|other| typed(option) && typed(other)) {
-                let problem = format!("the argument '--{option}' cannot be used with '--{other}'");
-                return Err(Args::command().error(ErrorKind::ArgumentConflict, problem));
-            }
-        }
-        let keep = |value: &mut Option<String>, name: &str, others: &[&str]| {
-            // An empty variable says nothing.
-            let is_empty = value.as_deref() == Some("");
-            if !typed(name) && (is_empty || others.iter().any(|other| typed(other))) {
-                *value = None;
-            }
-        };
-        keep(&mut self.url, "url", &["host", "port", "instance"]);
-        keep(&mut self.instance, "instance", &["url", "host", "port"]);
-        keep(&mut self.user, "user", &["instance"]);
-        keep(&mut self.password, "password", &["instance"]);
-        keep(&mut self.token, "token", &["instance", "user", "password"]);
-        Ok(())
-    }
-}
-
-impl Script {
-    fn sources(&self, matches: &ArgMatches) -> Vec<Source> {
-        let at = |name| matches.indices_of(name).into_iter().flatten();
-        let texts = self.command.iter().cloned().map(Source::Text);
-        let files = self.file.iter().cloned().map(Source::File);
-        let mut placed: Vec<(usize, Source)> = at("command")
-            .zip(texts)
-            .chain(at("file").zip(files))
-            .collect();
-        placed.sort_by_key(|(index, _)| *index);
-        placed.into_iter().map(|(_, source)| source).collect()
-    }
-}
-
-fn assignment(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("NAME=VALUE is wanted")?;
-    if !crate::script_parser::is_variable_name(name) {
-        return Err(format!("`{name}` is not a name: letters, digits and _ are"));
-    }
-    Ok((name.to_owned(), value.to_owned()))
 }
 
 #[cfg(test)]

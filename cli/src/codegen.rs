@@ -10,8 +10,6 @@ use std::process::ExitCode;
 use clap::{Subcommand, ValueEnum};
 use kalam_link::{Client, Json, json};
 
-use crate::args::Connection;
-
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -76,10 +74,9 @@ pub struct Column {
 /// Tables by name, columns in their order.
 pub type Tables = BTreeMap<String, Vec<Column>>;
 
-pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate::error::Error> {
+pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
     let Language::Ts(wanted) = args.language;
-    let client = crate::connection::connect(connection).await?;
-    let tables = tables(&client, &wanted.namespace).await?;
+    let tables = tables(client, &wanted.namespace).await?;
     let code = typescript::code(&wanted.namespace, &tables, wanted.timestamps)?;
     write(&code, wanted.out.as_deref())?;
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,7 @@
 //! Makes of arguments, environment, saved logins and servers of this machine what the program needs: an address and
 //! credentials. Arguments and environment come first, then the saved login, then a server that runs here.
 
+mod args;
 mod directories;
 mod local_servers;
 mod password_prompt;
@@ -10,9 +11,9 @@ use std::io::{IsTerminal as _, Write as _};
 
 use kalam_link::{Auth, Client};
 
-use crate::args::Connection;
 use crate::error::Error;
 
+pub use args::Connection;
 pub use directories::{Folders, touch_private};
 pub use local_servers::LocalServer;
 pub use saved_logins::{Login, Logins, Tokens};

@@ -11,7 +11,7 @@ use kalam_link::{Client, Json, Link};
 use serde::Serialize;
 
 use self::checks::{Clock, Settings};
-use crate::args::Connection;
+use crate::connection::Connection;
 
 const PROBES: u32 = 5;
 

@@ -3,9 +3,21 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use crate::args::Connection;
-use crate::connection::{self, Folders, Identity, Known, Login, PasswordSource};
+use crate::connection::{self, Connection, Folders, Identity, Known, Login, PasswordSource};
 use crate::error::Error;
+
+#[derive(clap::Args, Debug)]
+pub struct LoginArgs {
+    /// What to call it; `default` is taken when nothing else says where to connect
+    #[arg(default_value = "default")]
+    pub name: String,
+}
+
+#[derive(clap::Args, Debug)]
+pub struct LogoutArgs {
+    #[arg(default_value = "default")]
+    pub name: String,
+}
 
 /// Signs in and, if that works, saves how. A password that is stored already is no answer: it may be the one to replace.
 ///

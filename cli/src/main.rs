@@ -10,6 +10,7 @@ mod doctor;
 mod error;
 mod error_report;
 mod login;
+mod manual;
 mod output;
 mod panic_hook;
 mod repl;
@@ -25,6 +26,7 @@ use clap::CommandFactory as _;
 use kalam_cli_common::color::{Color, paint};
 
 use crate::args::{Args, Command};
+use crate::connection::connect;
 use crate::error::Error;
 use crate::error_report::Origin;
 
@@ -55,51 +57,27 @@ fn main() -> ExitCode {
     }
 }
 
-async fn dispatch(args: Args, sources: Vec<args::Source>) -> Result<ExitCode, Error> {
-    match args.subcommand {
-        None => run_sql::run(args, sources).await,
-        Some(Command::Import(import)) => transfer::import::run(import, &args.connection).await,
-        Some(Command::Export(export)) => transfer::export::run(export, &args.connection).await,
-        #[cfg(target_os = "linux")]
-        Some(Command::Bench(_)) => Err(bench::exec()),
-        Some(Command::Doctor(doctor)) => doctor::run(doctor, &args.connection).await,
-        Some(Command::Gen(generate)) => codegen::run(generate, &args.connection).await,
-        Some(Command::Login(login)) => login::save(&args.connection, &login.name).await,
-        Some(Command::Logout(login)) => login::forget(&login.name),
-        Some(Command::Completions { shell }) => {
-            let mut text = Vec::new();
-            clap_complete::generate(shell, &mut Args::command(), "kalam", &mut text);
-            print(&text)
+async fn dispatch(args: Args, sources: Vec<run_sql::Source>) -> Result<ExitCode, Error> {
+    let connection = &args.connection;
+    Ok(match args.subcommand {
+        None => run_sql::run(args.script, connection, sources).await?,
+        Some(Command::Import(import)) => {
+            transfer::import::run(import, &connect(connection).await?).await?
         }
-        Some(Command::Man { command }) => print(&manual(&command)?),
-    }
-}
-
-/// The page of the program, or of one of its commands.
-fn manual(words: &[String]) -> Result<Vec<u8>, Error> {
-    let mut program = Args::command().disable_help_subcommand(true);
-    // Gives the commands their whole names and the options that all of them take.
-    program.build();
-    let mut page = &program;
-    for word in words {
-        page = page.find_subcommand(word).ok_or_else(|| Error::Command {
-            message: format!("there is no command `kalam {}`", words.join(" ")),
-        })?;
-    }
-    let mut text = Vec::new();
-    clap_mangen::Man::new(page.clone())
-        .render(&mut text)
-        .map_err(Error::Output)?;
-    Ok(text)
-}
-
-fn print(text: &[u8]) -> Result<ExitCode, Error> {
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(text)
-        .and_then(|()| stdout.flush())
-        .map_err(Error::Output)?;
-    Ok(ExitCode::SUCCESS)
+        Some(Command::Export(export)) => {
+            transfer::export::run(export, &connect(connection).await?).await?
+        }
+        #[cfg(target_os = "linux")]
+        Some(Command::Bench(_)) => return Err(bench::exec()),
+        Some(Command::Doctor(doctor)) => doctor::run(doctor, connection).await?,
+        Some(Command::Gen(generate)) => codegen::run(generate, &connect(connection).await?).await?,
+        Some(Command::Login(login)) => login::save(connection, &login.name).await?,
+        Some(Command::Logout(login)) => login::forget(&login.name)?,
+        Some(Command::Completions(completions)) => {
+            manual::completions(&completions, Args::command())?
+        }
+        Some(Command::Man(man)) => manual::man_page(&man, Args::command())?,
+    })
 }
 
 fn tell(error: &Error, color: Color) {

@@ -8,13 +8,29 @@ mod table;
 
 use std::io::{self, Write};
 
+use clap::ValueEnum;
 use kalam_link::{Field, Json, QueryResult};
-
-use crate::args::Format;
 
 pub use cell::{shown, text};
 pub use kalam_cli_common::color::Paint;
 pub use kalam_cli_common::text::{counted, harmless};
+
+/// How results are written.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Aligned columns with lines
+    Table,
+    /// One line a cell
+    Expanded,
+    /// An array of objects for each result
+    Json,
+    /// One object a line
+    Ndjson,
+    /// RFC 4180, with a header
+    Csv,
+    /// A table for documents
+    Markdown,
+}
 
 /// How results look.
 #[derive(Clone, Debug, PartialEq, Eq)]

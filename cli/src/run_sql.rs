@@ -1,5 +1,7 @@
 //! `kalam` itself: a prompt, or the statements of `-c`, `-f` and standard input.
 
+mod args;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::path::Path;
@@ -8,26 +10,33 @@ use std::process::ExitCode;
 use kalam_cli_common::color::paint;
 use kalam_link::Json;
 
-use crate::args::{Args, OnError, Source};
-use crate::connection::{self, Folders, Known};
+use crate::connection::{self, Connection, Folders, Known};
 use crate::error::Error;
 use crate::output::{Header, Style};
 use crate::repl;
-use crate::shell::{Caution, Flow, Interrupts, Messages, Mode, Pager, Shell, Sink, Text, Timing};
+use crate::shell::{
+    Caution, Flow, Interrupts, Messages, Mode, OnError, Pager, Shell, Sink, Text, Timing,
+};
+
+pub use args::{Script, Source};
 
 /// Runs what the arguments say.
 ///
 /// # Errors
 ///
 /// What keeps it from beginning, and what ended it.
-pub async fn run(args: Args, sources: Vec<Source>) -> Result<ExitCode, Error> {
+pub async fn run(
+    script: Script,
+    connection: &Connection,
+    sources: Vec<Source>,
+) -> Result<ExitCode, Error> {
     let mut sources = sources;
     let terminal = std::io::stdin().is_terminal();
     if sources.is_empty() && !terminal {
         sources.push(Source::File("-".into()));
     }
     let prompt = sources.is_empty();
-    let mut shell = start(args, prompt).await?;
+    let mut shell = start(script, connection, prompt).await?;
     let outcome = if prompt {
         repl::run(&mut shell).await
     } else {
@@ -58,10 +67,9 @@ async fn run_sources(shell: &mut Shell, sources: &[Source]) -> Result<(), Error>
     Ok(())
 }
 
-async fn start(args: Args, prompt: bool) -> Result<Shell, Error> {
-    let script = args.script;
+async fn start(script: Script, connection: &Connection, prompt: bool) -> Result<Shell, Error> {
     let folders = Folders::of_user();
-    let target = connection::resolve(&args.connection, &Known::load(&folders)?)?;
+    let target = connection::resolve(connection, &Known::load(&folders)?)?;
     let (client, target) = connection::open(target, &folders).await?;
     let sink = match script.output.as_deref() {
         Some(path) if path != Path::new("-") => Sink::file(path)?,

@@ -17,11 +17,10 @@ use std::time::{Duration, Instant};
 use kalam_link::core::statements::{Piece, line_and_column, pieces};
 use kalam_link::{Client, Json, SqlRequest, SqlResponse, Transport};
 
-use crate::args::{Format, OnError};
 use crate::connection::{Folders, Target};
 use crate::error::{Error, is_about_the_connection};
 use crate::error_report::{Origin, render};
-use crate::output::{self, Paint, Rows, Style};
+use crate::output::{self, Format, Paint, Rows, Style};
 use crate::script_parser::{self, Danger, Step};
 use crate::shell::meta_command::Command;
 use crate::shell::spinner::Spinner;
@@ -34,6 +33,15 @@ pub use output_sink::{Sink, screen};
 const WATCH_SECONDS: f64 = 2.0;
 /// Files may name files, not for ever.
 const INCLUDES_MAX: usize = 16;
+
+/// What follows a statement that failed.
+#[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnError {
+    /// End with exit code 1
+    Stop,
+    /// Go on with the next statement, and end with exit code 1
+    Continue,
+}
 
 /// A session with a server.
 pub struct Shell {

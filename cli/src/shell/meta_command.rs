@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser, ValueEnum};
 
-use crate::args::Format;
 use crate::error::Error;
+use crate::output::Format;
 
 /// One `\command`.
 #[derive(Parser, Clone, Debug, PartialEq)]

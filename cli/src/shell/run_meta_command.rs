@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use kalam_link::Json;
 use kalam_link::core::value::{DataType, Field};
 
-use crate::args::{Connection, Format};
-use crate::connection::{self, Known};
+use crate::connection::{self, Connection, Known};
 use crate::error::Error;
-use crate::output::{Header, Rows};
+use crate::output::{Format, Header, Rows};
 use crate::shell::live;
 use crate::shell::meta_command::{Command, Setting, Switch};
 use crate::shell::{

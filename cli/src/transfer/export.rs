@@ -17,7 +17,6 @@ use super::file_writer::{Sink, Target};
 use super::progress::bar;
 use super::target_table::table_name;
 use super::{Direction, End, Report};
-use crate::args::Connection;
 
 const EXIT_INTERRUPTED: u8 = 130;
 
@@ -58,9 +57,8 @@ pub struct Args {
     pub csv: CsvOptions,
 }
 
-pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate::error::Error> {
-    let client = crate::connection::connect(connection).await?;
-    match export(args, &client).await {
+pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
+    match export(args, client).await {
         Ok(report) => {
             super::say(&report);
             Ok(match report.end {
@@ -70,7 +68,7 @@ pub async fn run(args: Args, connection: &Connection) -> Result<ExitCode, crate:
         }
         // Whoever read our output does not want more of it.
         Err(error) if error.is_broken_pipe() => Ok(ExitCode::SUCCESS),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     }
 }
 

@@ -28,7 +28,6 @@ use super::row_source::Source;
 use super::state_file::State;
 use super::target_table::OnConflict;
 use super::{Direction, End, Report};
-use crate::args::Connection;
 use crate::output::counted;
 
 const EXIT_REFUSED: u8 = 1;
@@ -139,12 +138,8 @@ impl Args {
     }
 }
 
-pub async fn run(
-    args: Box<Args>,
-    connection: &Connection,
-) -> Result<ExitCode, crate::error::Error> {
-    let client = crate::connection::connect(connection).await?;
-    let report = import(*args, &client).await?;
+pub async fn run(args: Box<Args>, client: &Client) -> Result<ExitCode, Error> {
+    let report = import(*args, client).await?;
     super::say(&report);
     Ok(match report.end {
         End::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),

@@ -10,9 +10,8 @@ use kalam_link::{
 };
 use nu_ansi_term::{Color, Style as Ansi};
 
-use crate::args::Format;
 use crate::error::Error;
-use crate::output::{Style, counted, shown};
+use crate::output::{Format, Style, counted, shown};
 use crate::shell::live::qualified;
 use crate::shell::{Messages, Pager, Shell};
 

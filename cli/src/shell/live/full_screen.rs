@@ -12,9 +12,8 @@ use nu_ansi_term::{Color, Style as Ansi};
 use tokio::signal::unix::{SignalKind, signal};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-use crate::args::Format;
 use crate::error::Error;
-use crate::output::{self, Header, Paint, Rows, Style};
+use crate::output::{self, Format, Header, Paint, Rows, Style};
 use crate::shell::live::qualified;
 use crate::shell::{self, Shell};
 

@@ -5,9 +5,8 @@ use std::num::NonZeroU16;
 use kalam_link::{ChangeType, Event, Json, json};
 use nu_ansi_term::Style as Ansi;
 
-use crate::args::Format;
 use crate::error::Error;
-use crate::output::{Style, counted, harmless};
+use crate::output::{Format, Style, counted, harmless};
 use crate::shell::{Messages, Pager, Shell};
 
 /// Acknowledges each message once it is written. At the prompt Ctrl-C ends it well; a script ends with it.

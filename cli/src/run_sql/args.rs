@@ -1,0 +1,91 @@
+//! The options that select the statements to run and the format of their results.
+
+use std::path::PathBuf;
+
+use clap::{ArgMatches, Args as ClapArgs};
+use kalam_cli_common::color::Color;
+
+use crate::output::Format;
+use crate::shell::OnError;
+
+/// What runs, and how its results look.
+#[derive(ClapArgs, Clone, Debug)]
+#[command(next_help_heading = "Statements")]
+pub struct Script {
+    /// Run statements or a \command and exit; may be repeated
+    #[arg(long, short = 'c', value_name = "SQL")]
+    pub command: Vec<String>,
+    /// Run a file, or standard input for `-`, and exit; may be repeated
+    #[arg(long, short = 'f', value_name = "FILE")]
+    pub file: Vec<PathBuf>,
+    /// Value of $1, $2, … in the order given: JSON where it reads as such, else text
+    #[arg(
+        long = "param",
+        short = 'p',
+        value_name = "VALUE",
+        allow_hyphen_values = true
+    )]
+    pub params: Vec<String>,
+    /// Value of :NAME in statements
+    #[arg(long = "set", short = 'v', value_name = "NAME=VALUE", value_parser = assignment)]
+    pub variables: Vec<(String, String)>,
+    /// Namespace of names without one
+    #[arg(long, short = 'n', value_name = "NAMESPACE")]
+    pub namespace: Option<String>,
+    /// How results are written
+    #[arg(
+        long,
+        short = 'F',
+        value_enum,
+        default_value = "table",
+        value_name = "FORMAT"
+    )]
+    pub format: Format,
+    /// Write results to a file instead of standard output
+    #[arg(long, short = 'o', value_name = "FILE")]
+    pub output: Option<PathBuf>,
+    /// What follows a statement that failed
+    #[arg(long, value_enum, default_value = "stop", value_name = "ACTION")]
+    pub on_error: OnError,
+    /// Do not ask before statements that change or drop a whole table
+    #[arg(long, short = 'y')]
+    pub yes: bool,
+    /// Only results and errors: no counts, no messages
+    #[arg(long, short = 'q')]
+    pub quiet: bool,
+    /// Show how long each statement took
+    #[arg(long)]
+    pub timing: bool,
+    /// Colours
+    #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
+    pub color: Color,
+}
+
+/// One thing to run, in the order in which `-c` and `-f` stood.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Text(String),
+    File(PathBuf),
+}
+
+impl Script {
+    pub fn sources(&self, matches: &ArgMatches) -> Vec<Source> {
+        let at = |name| matches.indices_of(name).into_iter().flatten();
+        let texts = self.command.iter().cloned().map(Source::Text);
+        let files = self.file.iter().cloned().map(Source::File);
+        let mut placed: Vec<(usize, Source)> = at("command")
+            .zip(texts)
+            .chain(at("file").zip(files))
+            .collect();
+        placed.sort_by_key(|(index, _)| *index);
+        placed.into_iter().map(|(_, source)| source).collect()
+    }
+}
+
+fn assignment(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("NAME=VALUE is wanted")?;
+    if !crate::script_parser::is_variable_name(name) {
+        return Err(format!("`{name}` is not a name: letters, digits and _ are"));
+    }
+    Ok((name.to_owned(), value.to_owned()))
+}
