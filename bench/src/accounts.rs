@@ -1,5 +1,7 @@
-//! Accounts by the thousand. Passwords are slow to hash by design, so these have none: the program knows the secret that
-//! the server signs tokens with, and signs them itself, as sessions of root's login.
+//! Creates thousands of user accounts quickly.
+//!
+//! Password hashing is slow by design, so these accounts have no password. The benchmark knows the server's JWT secret
+//! and signs their tokens itself, reusing the session of root's login.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -10,18 +12,18 @@ use crate::Failure;
 use crate::http_client::Client;
 use crate::server_process::JWT_SECRET;
 
-/// Accounts that one request makes.
+/// Number of accounts created per request.
 const USERS_PER_REQUEST: usize = 100;
 
-/// Signs tokens.
+/// Creates accounts and signs their access tokens.
 pub struct Accounts {
-    /// Claims of root's token.
+    /// The claims of root's token, used as a template.
     claims: Json,
     key: EncodingKey,
 }
 
 impl Accounts {
-    /// With the session of this client.
+    /// Takes the token claims from a client that is signed in as root.
     pub fn of(root: &Client) -> Result<Self, Failure> {
         let payload = root.authorization().split('.').nth(1);
         let payload = BASE64_URL_SAFE_NO_PAD.decode(payload.ok_or("not a token")?)?;
@@ -31,7 +33,7 @@ impl Accounts {
         })
     }
 
-    /// Makes accounts and returns what each puts into `Authorization`.
+    /// Creates accounts and returns the `Authorization` header value for each.
     pub async fn create(&self, root: &mut Client, count: usize) -> Result<Vec<String>, Failure> {
         let names = create_users(root, count).await?;
         names.iter().map(|name| self.authorization(name)).collect()
@@ -41,14 +43,14 @@ impl Accounts {
         let mut claims = self.claims.clone();
         claims["sub"] = user.into();
         claims["role"] = "user".into();
-        // The version of an account that was never changed.
+        // The version of a newly created account.
         claims["ver"] = 1.into();
         let token = encode(&Header::new(Algorithm::HS256), &claims, &self.key)?;
         Ok(format!("Bearer {token}"))
     }
 }
 
-/// Makes accounts and returns their names.
+/// Creates accounts and returns their names.
 pub async fn create_users(root: &mut Client, count: usize) -> Result<Vec<String>, Failure> {
     let names: Vec<String> = (0..count).map(|number| format!("user{number}")).collect();
     for names in names.chunks(USERS_PER_REQUEST) {

@@ -1,27 +1,28 @@
-//! The everyday queries of an application. The server and its peers get the same SQL: tables, indexes, rows and queries.
+//! Typical application queries (R4 to R7). KalamDB and its peers run the same SQL for the tables, indexes, rows and
+//! queries.
 
 use serde::Serialize;
 
 use crate::peer::{PAGE, conversations, spread};
 
-/// Rows that one statement of a fill makes.
+/// Number of rows inserted per statement while filling a table.
 const FILLED_AT_ONCE: u64 = 50_000;
 
-/// A query and what it reads.
+/// A benchmark query, with the SQL that creates and fills its tables.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Everyday {
     pub scenario: &'static str,
     pub name: &'static str,
-    /// The first column is `id`.
+    /// The query. Its first column is `id`.
     pub sql: &'static str,
-    /// Of each answer.
+    /// Number of rows in each result.
     pub rows: u64,
-    /// The names of its tables.
+    /// Comma-separated names of the tables that the query reads.
     pub reads: &'static str,
-    /// Makes them anew.
+    /// Statements that drop and recreate the tables.
     tables: &'static [&'static str],
-    /// Makes the rows `{first}` to `{last}`, which are dealt out to `{groups}` users or rooms in turn: no two of one group lie side by
-    /// side.
+    /// A statement that inserts rows `{first}` to `{last}`. It assigns them round-robin to `{groups}` users or rooms,
+    /// so that no two rows of a group are adjacent.
     fill: &'static str,
 }
 
@@ -34,7 +35,7 @@ const POSTS: &[&str] = &[
     "INSERT INTO authors SELECT n, 'author-' || n FROM generate_series(0, 9999) AS s(n)",
 ];
 
-/// Ten authors write in each room.
+/// Fills `posts`, with ten authors per room.
 const FILL_POSTS: &str = "INSERT INTO posts SELECT n, n % {groups}, (n % {groups} + n / {groups} % 10 * 997) % 10000, \
     'Message ' || n || ': shall we meet at the station at half past six, or is that too early?', \
     to_timestamp(1767225600 + n) FROM generate_series({first}, {last}) AS s(n)";
@@ -85,7 +86,7 @@ pub const ALL: &[Everyday] = &[
 ];
 
 impl Everyday {
-    /// Users or rooms in a table of about so many rows. Each has a page of them.
+    /// Returns the number of users or rooms in a table of about `rows` rows. Each has one page of rows.
     pub fn groups(&self, rows: u64) -> u64 {
         if self.has_parameter() {
             conversations(rows)
@@ -94,7 +95,7 @@ impl Everyday {
         }
     }
 
-    /// The statements that make its tables with about so many rows.
+    /// Returns the statements that create the tables and fill them with about `rows` rows.
     pub fn setup(&self, rows: u64) -> Vec<String> {
         let groups = self.groups(rows);
         let fill = |first: u64| {
@@ -115,7 +116,7 @@ impl Everyday {
             .collect()
     }
 
-    /// Of the n-th operation, if the query has one.
+    /// Returns the parameter for the n-th operation, if the query takes one.
     pub fn parameter(&self, n: u64, rows: u64) -> Option<u64> {
         self.has_parameter().then(|| spread(n, self.groups(rows)))
     }

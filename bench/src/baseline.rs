@@ -1,4 +1,6 @@
-//! What the machine can do at best: a bare endpoint, bare sockets, and one durable append.
+//! Baselines that show the best this machine can do: a bare HTTP endpoint, bare sockets and a durable append.
+//!
+//! Reports and the hidden subcommands call a baseline a "floor".
 
 pub mod sockets;
 
@@ -14,13 +16,13 @@ use axum::routing::{get, post};
 
 use crate::Failure;
 
-/// First argument that makes the program the bare endpoint.
+/// The subcommand that runs this binary as the bare HTTP endpoint.
 pub const MODE: &str = "floor-server";
 
-/// The answer of an INSERT, as the real server writes it.
+/// The response to an INSERT, exactly as the real server sends it.
 const ANSWER: &str = r#"{"status":"success","results":[{"row_count":1,"message":"Inserted 1 row(s)","as_user":"root","truncated":false}],"took":0.100}"#;
 
-/// Answers every POST to the SQL path with the same bytes, reading the whole body and nothing else.
+/// Serves the SQL route with a fixed response. It reads the whole request body and does no other work.
 pub async fn serve(port: u16) -> Result<(), Failure> {
     let answer = |_body: Bytes| async { ([(CONTENT_TYPE, "application/json")], ANSWER) };
     let router = Router::new()
@@ -37,7 +39,7 @@ pub async fn serve(port: u16) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Median and 99th percentile of an append of 256 bytes with `fdatasync`, over `duration`.
+/// Measures 256-byte appends with `fdatasync` for `duration`, and returns the median and the 99th percentile.
 pub fn fdatasync(folder: &Path, duration: Duration) -> Result<(Duration, Duration), Failure> {
     let path = folder.join("fdatasync-probe");
     let mut file = std::fs::File::create(&path)?;

@@ -1,26 +1,26 @@
-//! Two reports side by side.
+//! `kalam bench compare`: compares two reports metric by metric.
 
 use std::collections::BTreeMap;
 
 use crate::report::{Measurement, Report, Side, short};
 
-/// A difference below this may be chance: runs of one server differ by as much.
+/// Relative difference that is treated as noise. Repeated runs of the same server differ by this much.
 const NOISE: f64 = 0.1;
 
-/// Which of two values is the better one.
+/// The direction in which a metric improves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Better {
     More,
     Less,
-    /// It says something about the run, or it is chance.
+    /// The metric describes the run itself or is mostly noise, so it gets no verdict.
     Neither,
 }
 
 impl Better {
-    /// By how the figure's name begins.
+    /// Determines the direction from the prefix of the metric's name.
     fn of(figure: &str) -> Self {
         const MORE: [&str; 3] = ["per s", "rate ", "rows/s"];
-        // Two rates in one figure, and rows that came in a time: more of them is no fault.
+        // A ratio of two rates, and disk usage that grows with the number of rows inserted. Neither shows a regression.
         const NEITHER: [&str; 2] = ["rows/s / ", "disk [MiB]"];
         const LESS: [&str; 15] = [
             "p50",
@@ -69,8 +69,8 @@ fn figures(measurement: &Measurement) -> BTreeMap<&str, f64> {
         .collect()
 }
 
-/// Scenario, what was measured, and the how many-eth of that name: with `--sockets` a scenario may measure the same
-/// thing more than once.
+/// Identifies a measurement by scenario, name and occurrence number. With `--sockets`, a scenario can produce the same
+/// name more than once.
 type Key<'a> = (&'a str, &'a str, usize);
 
 fn numbered(measurements: &[Measurement]) -> impl Iterator<Item = (Key<'_>, &Measurement)> {
@@ -83,12 +83,13 @@ fn numbered(measurements: &[Measurement]) -> impl Iterator<Item = (Key<'_>, &Mea
     })
 }
 
-/// A line for each figure that both have, and how many are worse by more than noise.
+/// Returns a table of the metrics found in both reports, and the number that regressed by more than the noise
+/// threshold.
 pub fn compare(before: &Report, after: &Report) -> (String, usize) {
     let known: BTreeMap<Key<'_>, &Measurement> = numbered(&before.measurements).collect();
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::NOTHING);
-    table.set_header(["scenario", "what", "figure", "before", "after", "ratio", ""]);
+    table.set_header(["scenario", "measurement", "metric", "before", "after", "ratio", ""]);
     let mut worse = 0;
     for (key, measurement) in numbered(&after.measurements) {
         let Some(old) = known.get(&key) else {
@@ -108,7 +109,7 @@ pub fn compare(before: &Report, after: &Report) -> (String, usize) {
             };
             let verdict = verdict(before, value, better);
             worse += usize::from(verdict == "worse");
-            // Nothing is as much as nothing.
+            // Treat 0 / 0 as unchanged.
             let ratio = if before == value { 1.0 } else { value / before };
             table.add_row([
                 measurement.scenario.as_str(),
@@ -125,7 +126,7 @@ pub fn compare(before: &Report, after: &Report) -> (String, usize) {
 }
 
 fn verdict(before: f64, after: f64, better: Better) -> &'static str {
-    // From nothing to something is no ratio.
+    // A ratio involving zero is meaningless.
     if before <= 0.0 || after <= 0.0 {
         return "";
     }

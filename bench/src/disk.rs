@@ -1,4 +1,4 @@
-//! The disk that the servers under test write to.
+//! Inspects the directory that the servers under test write to.
 
 use std::io::ErrorKind;
 use std::mem::MaybeUninit;
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::Failure;
 
-/// Bytes of all files in `folder` and below.
+/// Returns the total size of all files under a directory.
 pub fn bytes_in(folder: &Path) -> Result<u64, Failure> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder)? {
@@ -15,7 +15,7 @@ pub fn bytes_in(folder: &Path) -> Result<u64, Failure> {
         bytes += match entry.metadata() {
             Ok(about) if about.is_dir() => bytes_in(&entry.path())?,
             Ok(about) => about.len(),
-            // The server removes files that it has merged into others.
+            // The server may have deleted the file after a compaction.
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             Err(error) => return Err(error.into()),
         };
@@ -23,16 +23,16 @@ pub fn bytes_in(folder: &Path) -> Result<u64, Failure> {
     Ok(bytes)
 }
 
-/// Whether files in `folder` are only in memory, where nothing that is acknowledged is durable.
+/// Returns whether a directory is on tmpfs, where acknowledged writes are not durable.
 pub fn is_in_memory(folder: &Path) -> Result<bool, Failure> {
     let name = folder.display();
     let folder = std::fs::File::open(folder).map_err(|error| format!("{name}: {error}"))?;
     let mut about = MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: the descriptor is open, and there is room for what the call writes.
+    // SAFETY: the descriptor is open, and the pointer is valid for writing a `statfs`.
     if unsafe { libc::fstatfs(folder.as_raw_fd(), about.as_mut_ptr()) } != 0 {
         return Err(std::io::Error::last_os_error().into());
     }
-    // SAFETY: the call succeeded, so it has written all of it.
+    // SAFETY: the call succeeded, so it initialised the whole structure.
     let about = unsafe { about.assume_init() };
     Ok(about.f_type == libc::TMPFS_MAGIC)
 }

@@ -1,25 +1,25 @@
-//! Readiness of thousands of sockets by the kernel's own interface, so that the receiving side costs the machine little
-//! more than the reads.
+//! A thin wrapper around epoll and non-blocking sockets. It lets one thread receive on thousands of sockets with little
+//! CPU time beyond the reads themselves.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-/// Tells which descriptors became readable or writable, once each time.
+/// An edge-triggered epoll instance.
 pub struct Epoll(OwnedFd);
 
-/// What happened to a descriptor.
+/// A readiness event for one descriptor.
 #[derive(Clone, Copy, Debug)]
 pub struct Event {
-    /// As given to [`Epoll::add`].
+    /// The token that was passed to [`Epoll::add`].
     pub token: u64,
     pub readable: bool,
     pub writable: bool,
-    /// The other side has closed; what it sent before can still be read.
+    /// Whether the peer closed the connection. Data that it sent earlier can still be read.
     pub ended: bool,
 }
 
-/// Room for events of one wait.
+/// A buffer for the events of one wait.
 pub struct Events(Vec<libc::epoll_event>);
 
 impl Events {
@@ -42,7 +42,7 @@ impl Epoll {
     pub fn new() -> io::Result<Self> {
         // SAFETY: no pointers are passed.
         let descriptor = check(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
-        // SAFETY: the descriptor is new and nobody else's.
+        // SAFETY: the descriptor was just created and has no other owner.
         Ok(Self(unsafe { OwnedFd::from_raw_fd(descriptor) }))
     }
 
@@ -68,12 +68,12 @@ impl Epoll {
     pub fn wait(&self, events: &mut Events) -> io::Result<()> {
         let room = i32::try_from(events.0.capacity()).unwrap_or(i32::MAX);
         events.0.clear();
-        // SAFETY: the buffer has room for that many events.
+        // SAFETY: the buffer has capacity for that many events.
         let result =
             unsafe { libc::epoll_wait(self.0.as_raw_fd(), events.0.as_mut_ptr(), room, -1) };
         match check(result) {
             Ok(count) => {
-                // SAFETY: the kernel has written that many, and no more than there is room for.
+                // SAFETY: the kernel wrote that many events, which is at most the capacity.
                 unsafe { events.0.set_len(count as usize) };
                 Ok(())
             }
@@ -83,15 +83,16 @@ impl Epoll {
     }
 }
 
-/// Begins to connect from this address to a port of 127.0.0.1. The socket becomes writable when it is connected.
+/// Starts a non-blocking connect from the address `from` to a port on 127.0.0.1. The socket becomes writable once it is
+/// connected.
 pub fn connect(from: Ipv4Addr, port: u16) -> io::Result<TcpStream> {
     let kind = libc::SOCK_STREAM | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
     // SAFETY: no pointers are passed.
     let descriptor = check(unsafe { libc::socket(libc::AF_INET, kind, 0) })?;
-    // SAFETY: the descriptor is new and nobody else's.
+    // SAFETY: the descriptor was just created and has no other owner.
     let stream = unsafe { TcpStream::from_raw_fd(descriptor) };
     stream.set_nodelay(true)?;
-    // The kernel chooses the port when it knows the other end: each pair of addresses has all ports.
+    // Defer the choice of the source port until `connect`, so that every pair of addresses can use the full port range.
     let on: libc::c_int = 1;
     // SAFETY: the pointer is to an integer of the given size.
     check(unsafe {
@@ -128,7 +129,7 @@ pub fn connect(from: Ipv4Addr, port: u16) -> io::Result<TcpStream> {
     }
 }
 
-/// Lets clients that come at once wait in the kernel instead of being turned away.
+/// Increases the listen backlog, so that a burst of clients is queued instead of rejected.
 pub fn widen_backlog(listener: &impl AsRawFd) -> io::Result<()> {
     const CONNECTIONS: i32 = 4_096;
     // SAFETY: the descriptor belongs to the listener, which is open.
@@ -136,7 +137,7 @@ pub fn widen_backlog(listener: &impl AsRawFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Allows as many descriptors as the hard limit does, to this process and its children.
+/// Raises the soft limit on file descriptors to the hard limit, for this process and its children.
 pub fn raise_descriptor_limit() -> io::Result<()> {
     let mut limit = libc::rlimit {
         rlim_cur: 0,

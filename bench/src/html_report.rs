@@ -1,4 +1,4 @@
-//! A report as one file for a browser: bars of throughput and curves of latency, drawn as SVG.
+//! Renders a report as a self-contained HTML page, with SVG charts of throughput and latency.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ th, td { text-align: left; padding: .25rem .6rem; border-bottom: 1px solid var(-
 td.n, th.n { text-align: right; }
 svg { max-width: 100%; height: auto; } svg text { fill: var(--ink); font: 12px system-ui, sans-serif; }";
 
-/// The whole file.
+/// Returns the complete HTML page.
 pub fn page(report: &Report) -> String {
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<meta name=\"viewport\" content=\"width=device-width\">\n\
@@ -47,7 +47,7 @@ pub fn page(report: &Report) -> String {
 
 fn table(measurements: &[Measurement], html: &mut String) {
     html.push_str(
-        "<table><tr><th>scenario<th>what<th class=n>per s<th class=n>p50 µs<th class=n>p99 µs<th class=n>CPU µs<th>figures</tr>\n",
+        "<table><tr><th>scenario<th>measurement<th class=n>per s<th class=n>p50 µs<th class=n>p99 µs<th class=n>CPU µs<th>metrics</tr>\n",
     );
     for measurement in measurements {
         let latency = |get: fn(&Latency) -> u64| {
@@ -102,7 +102,7 @@ fn bars(measurements: &[Measurement], html: &mut String) {
     html.push_str("</svg>\n");
 }
 
-/// Latency over percentiles; each further nine takes as much room as the one before.
+/// Plots latency by percentile. The x axis is logarithmic: 90%, 99% and 99.9% are equally spaced.
 fn curves(measurements: &[Measurement], html: &mut String) {
     let measured: Vec<(&str, &Latency)> = measurements
         .iter()

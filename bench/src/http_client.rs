@@ -1,4 +1,4 @@
-//! One keep-alive HTTP connection that sends prepared bodies.
+//! A keep-alive HTTP client that sends pre-serialized request bodies.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -14,7 +14,7 @@ pub struct Client {
     port: u16,
     sender: SendRequest<Full<Bytes>>,
     authorization: String,
-    /// The form of answers.
+    /// The value of the `Accept` header.
     pub accept: &'static str,
 }
 
@@ -28,7 +28,7 @@ impl Client {
         };
         let (status, _) = client.send("GET", "/health", Bytes::new()).await?;
         if status != StatusCode::OK {
-            return Err(format!("/health answers {status}").into());
+            return Err(format!("/health returned {status}").into());
         }
         Ok(client)
     }
@@ -49,19 +49,19 @@ impl Client {
         Ok(client)
     }
 
-    /// Another connection with the same token.
+    /// Opens another connection with the same token.
     pub async fn another(&self, port: u16) -> Result<Self, Failure> {
         let mut client = Self::connect(port).await?;
         client.authorization.clone_from(&self.authorization);
         Ok(client)
     }
 
-    /// What stands in `Authorization`.
+    /// Returns the value of the `Authorization` header.
     pub fn authorization(&self) -> &str {
         &self.authorization
     }
 
-    /// Sends what follows as somebody else.
+    /// Sets the `Authorization` header for subsequent requests.
     pub fn authorize(&mut self, authorization: &str) {
         authorization.clone_into(&mut self.authorization);
     }
@@ -80,7 +80,7 @@ impl Client {
             .header("accept", self.accept)
             .header("content-type", "application/json")
             .body(Full::new(body))?;
-        // A server closes what is idle for longer than a measurement takes.
+        // The server may have closed this connection while it was idle during another measurement.
         if self.sender.ready().await.is_err() {
             self.sender = dial(self.port).await?;
         }
@@ -89,13 +89,13 @@ impl Client {
         Ok((status, response.into_body().collect().await?.to_bytes()))
     }
 
-    /// Runs a statement whose answer must be a success, and returns it.
+    /// Runs a statement and returns the response. Fails unless the statement succeeds.
     pub async fn sql(&mut self, sql: &str, params: Json) -> Result<Json, Failure> {
         let answer = self.sql_body(body(sql, params)).await?;
         Ok(serde_json::from_slice(&answer)?)
     }
 
-    /// Sends a prepared body; its answer must be a success.
+    /// Sends a pre-serialized body and returns the response. Fails unless the statement succeeds.
     pub async fn sql_body(&mut self, body: Bytes) -> Result<Bytes, Failure> {
         let (status, answer) = self.send("POST", "/v1/api/sql", body).await?;
         if status == StatusCode::OK {
@@ -114,7 +114,7 @@ async fn dial(port: u16) -> Result<SendRequest<Full<Bytes>>, Failure> {
     Ok(sender)
 }
 
-/// The body of a statement with parameters.
+/// Serializes a statement and its parameters as a request body.
 pub fn body(sql: &str, params: Json) -> Bytes {
     serde_json::json!({"sql": sql, "params": params})
         .to_string()

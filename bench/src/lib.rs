@@ -1,8 +1,8 @@
-//! `kalam bench`: measures a server that it starts itself, beside what the machine can do at best.
+//! The benchmark behind `kalam bench`. It starts its own KalamDB servers and measures them.
 //!
-//! The floors of the same run stand beside each scenario: a bare axum endpoint that answers the same bytes, a bare process
-//! that writes the same bytes to the same sockets, and `fdatasync` of a small append. All traffic stays on loopback and
-//! every loop ends after its seconds.
+//! The same run also measures baselines that show the best this machine can do: a bare axum endpoint that returns the
+//! same bytes, a bare process that writes the same bytes to the same sockets, and `fdatasync` of a small append. All
+//! traffic stays on loopback, and every loop has a time limit.
 #![cfg(target_os = "linux")]
 
 mod accounts;
@@ -44,10 +44,10 @@ use self::report::{Quiet, Recorder, Report};
 use self::run_plan::Plan;
 use self::scenarios::{binaries, bulk_writes, live, reads, single_inserts, startup, stream_tables};
 
-/// Whatever keeps a measurement from its end. It is shown, and nobody decides by it.
+/// Any error that aborts a measurement. It is only displayed, never matched on.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Threads that send: more would take the processors from the server.
+/// Number of threads that generate load. More threads would compete with the server for CPU.
 const WORKERS: usize = 2;
 
 /// Exit code after a signal: 128 + SIGINT.
@@ -109,7 +109,7 @@ fn print(text: &str) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(text.as_bytes());
     match written.and_then(|()| stdout.flush()) {
-        // Whoever read it has enough. The exit code says how it went.
+        // The reader closed the pipe. The exit code still reports the outcome.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
         written => Ok(written?),
     }
@@ -118,7 +118,7 @@ fn print(text: &str) -> Result<(), Failure> {
 fn list() -> String {
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::NOTHING);
-    table.set_header(["scenario", "work", "to reach"]);
+    table.set_header(["scenario", "workload", "target"]);
     for entry in scenario_catalog::ALL {
         table.add_row([entry.name, entry.work, entry.figure]);
     }
@@ -132,7 +132,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         .find(|name| !scenario_catalog::exists(name))
     {
         return Err(
-            format!("there is no scenario `{unknown}`; `kalam bench list` shows them").into(),
+            format!("unknown scenario `{unknown}`; run `kalam bench list` to see all scenarios").into(),
         );
     }
     let mut plan = Plan {
@@ -157,7 +157,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
     if plan.is_durable() && disk::is_in_memory(&plan.folder)? {
         let folder = plan.folder.display();
         let message =
-            "is in memory, where no write is durable; --data-dir names a folder on a disk";
+            "is in memory, so writes there are not durable; set --data-dir to a directory on a disk";
         return Err(format!("{folder} {message}").into());
     }
     for address in &run.peer {
@@ -173,7 +173,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         outcome = scenarios(&plan) => outcome.map(|()| ExitCode::SUCCESS),
     };
     let after = Quiet::probe(&plan.folder)?;
-    // What was measured before a failure, or before Ctrl-C, is not lost.
+    // Report partial results even after a failure or Ctrl-C.
     let report = Report::new(before, after, plan.recorder.take())?;
     if let Some(path) = &run.json {
         write(path, &serde_json::to_vec_pretty(&report)?)?;

@@ -1,4 +1,5 @@
-//! Loops of operations: closed, where each client goes on when it has its answer, and open, at a rate.
+//! Generates load in a closed loop, where each client waits for its response before the next request, or in an open
+//! loop at a fixed rate.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,18 +16,18 @@ use crate::report::{Measurement, micros};
 use crate::row_marker::{find, leading_number};
 use crate::run_plan::Plan;
 
-/// How late an operation of an open loop may begin before the run says that the server does not keep up.
+/// The longest that an open-loop operation may be delayed before the run fails because the server cannot keep up.
 const LATE_MAX: Duration = Duration::from_secs(10);
 
-/// Makes the body of the n-th operation.
+/// Builds the request body for the n-th operation.
 pub type MakeBody = Arc<dyn Fn(u64) -> Bytes + Send + Sync>;
 
-/// What each answer must be: an answer that is fast and wrong is none.
+/// The expected response. Every response is checked, so that a fast but wrong result cannot count.
 #[derive(Clone, Copy, Debug)]
 pub enum Answer {
-    /// JSON with so many rows, or about so many that were changed.
+    /// A JSON response with this many returned or affected rows.
     Rows(u64),
-    /// An Arrow stream with so many rows.
+    /// An Arrow stream with this many rows.
     ArrowRows(u64),
 }
 
@@ -39,18 +40,18 @@ impl Answer {
         if found == expected {
             Ok(())
         } else {
-            Err(format!("an answer has {found} rows instead of {expected}").into())
+            Err(format!("a response has {found} rows instead of {expected}").into())
         }
     }
 }
 
 fn row_count(answer: &[u8]) -> Result<u64, Failure> {
     const COUNT: &[u8] = br#""row_count":"#;
-    // The count follows the rows, and little follows the count.
+    // `row_count` comes after the rows, close to the end of the response.
     const TAIL_BYTES: usize = 256;
     let tail = &answer[answer.len().saturating_sub(TAIL_BYTES)..];
     let count = find(tail, COUNT).and_then(|at| leading_number(&tail[at + COUNT.len()..]));
-    count.ok_or_else(|| format!("no count of rows: {}", String::from_utf8_lossy(tail)).into())
+    count.ok_or_else(|| format!("the response has no row count: {}", String::from_utf8_lossy(tail)).into())
 }
 
 fn arrow_rows(answer: &[u8]) -> Result<u64, Failure> {
@@ -61,16 +62,16 @@ fn arrow_rows(answer: &[u8]) -> Result<u64, Failure> {
     Ok(rows)
 }
 
-/// Processor time that was used so far.
+/// Returns the CPU time that the measured process has used so far.
 pub type Cpu<'a> = &'a (dyn Fn() -> Result<Duration, Failure> + Sync);
 
-/// One client, which does an operation at a time.
+/// A client that performs one operation at a time.
 pub trait Operator: Send + 'static {
-    /// Does the n-th operation of all clients and waits for its answer.
+    /// Performs operation `n` and waits for its response. Operations are numbered across all clients.
     fn operate(&mut self, n: u64) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// Sends statements to the server under test.
+/// A client that sends SQL statements to the server under test.
 pub struct Statements {
     client: Client,
     make: MakeBody,
@@ -78,7 +79,7 @@ pub struct Statements {
 }
 
 impl Statements {
-    /// As many connections as are wanted, with the rights of one that there is.
+    /// Opens `clients` connections with the same credentials as `like`.
     pub async fn connect(
         port: u16,
         like: &Client,
@@ -109,12 +110,12 @@ impl Operator for Statements {
     }
 }
 
-/// What loops gave.
+/// The accumulated results of one or more load runs.
 pub struct Measured {
     pub histogram: Histogram<u64>,
     elapsed: Duration,
     cpu: Duration,
-    /// Operations a second of each loop.
+    /// Operations per second of each run.
     rates: Vec<f64>,
 }
 
@@ -136,19 +137,19 @@ impl Measured {
         Ok(())
     }
 
-    /// Operations of all loops.
+    /// Returns the number of operations in all runs.
     pub fn operations(&self) -> u64 {
         self.histogram.len()
     }
 
-    /// Of the loop in the middle.
+    /// Returns the median throughput of the runs.
     pub fn per_second(&self) -> f64 {
         let mut rates = self.rates.clone();
         rates.sort_unstable_by(f64::total_cmp);
         rates.get(rates.len() / 2).copied().unwrap_or_default()
     }
 
-    /// Processor time of an operation, in µs.
+    /// Returns the CPU time per operation, in µs.
     pub fn cpu_each(&self) -> f64 {
         self.cpu.as_secs_f64() * 1e6 / self.histogram.len().max(1) as f64
     }
@@ -168,17 +169,17 @@ impl Measured {
     }
 }
 
-/// When the next operation of a client begins, and from when on its latency counts.
+/// Determines when a client starts its next operation, which is also when latency starts to count.
 #[derive(Clone, Copy)]
 enum Pace {
-    /// When it has its answer.
+    /// The next operation starts when the previous response arrives.
     Closed,
-    /// The n-th at n times this, whether those before have ended or not.
+    /// Operation n is due at n times this interval, whether or not earlier operations have finished.
     Open(Duration),
 }
 
-/// Each operator does the next operation as soon as it has its answer, or at the plan's rate all together. Operations
-/// are numbered from `first` on.
+/// Runs the clients for the plan's duration, in a closed loop or at the plan's combined rate. Operations are numbered
+/// from `first`.
 pub async fn drive<O: Operator>(
     plan: &Plan,
     operators: Vec<O>,
@@ -217,13 +218,13 @@ pub async fn drive<O: Operator>(
     })
 }
 
-/// The turns of one client.
+/// The request loop of one client.
 struct Turns {
     pace: Pace,
     begun: Instant,
     duration: Duration,
     first: u64,
-    /// Operations of all clients.
+    /// Number of operations started by all clients.
     counter: Arc<AtomicU64>,
 }
 
@@ -240,7 +241,7 @@ impl Turns {
                         break;
                     }
                     if Instant::now() < due {
-                        // Wakes up to a millisecond late, for which the server can do nothing.
+                        // The timer can fire up to a millisecond late, which must not count as server latency.
                         tokio::time::sleep_until(due.into()).await;
                         Instant::now()
                     } else {
@@ -249,7 +250,7 @@ impl Turns {
                 }
             };
             if due.elapsed() > LATE_MAX {
-                return Err("the server does not keep up with this rate".into());
+                return Err("the server cannot keep up with this rate".into());
             }
             operator.operate(self.first + number).await?;
             histogram.record(micros(due.elapsed()))?;

@@ -1,7 +1,7 @@
-//! Peers: what others would use instead, doing the same work on the same rows.
+//! Peers: other systems that run the same workload on the same rows, for comparison.
 //!
-//! A peer is up already, on this machine: `kalam bench` only connects to it. Each keeps its rows in a place of its own,
-//! which is emptied at the beginning of a run.
+//! A peer must already be running on this machine, because the benchmark only connects to it. Each peer stores its rows
+//! in a dedicated schema, which is emptied at the start of a run.
 
 mod node_stack;
 mod postgres;
@@ -20,51 +20,53 @@ use crate::app_queries::Everyday;
 use crate::load_generator::Operator;
 use crate::server_process::{STAT_TICKS, cpu_of, duration_of, stat_of, ticks_of};
 
-/// Spreads numbers over a table: the golden ratio of 64 bits (Knuth, The Art of Computer Programming 3, 6.4).
+/// Multiplier for Fibonacci hashing, which spreads operations over a table (Knuth, The Art of Computer Programming,
+/// volume 3, section 6.4).
 const SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// Rows of one UPDATE of a range.
+/// Number of rows changed by one range UPDATE.
 pub const RANGE: u64 = 100;
 
-/// Rows of the end of a conversation.
+/// Number of rows in a page of a conversation's latest messages.
 pub const PAGE: u64 = 50;
 
-/// Conversations among so many rows: each has a page at least.
+/// Returns the number of conversations for a table of `rows` rows. Each conversation has at least one page.
 pub fn conversations(rows: u64) -> u64 {
     (rows / PAGE).clamp(1, 20_000)
 }
 
-/// When an acknowledged write is on disk.
+/// The point at which a write reaches the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Soon.
+    /// Shortly after it is acknowledged.
     Relaxed,
     /// Before it is acknowledged.
     Sync,
 }
 
-/// What both sides know to do.
+/// A workload that both KalamDB and the peers can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     Insert(Durability),
     Get,
-    /// The last rows of a conversation.
+    /// Reads the latest rows of a conversation.
     Page,
     Everyday(&'static Everyday),
     Update,
-    /// By turns a new row comes and the oldest one goes.
+    /// Alternates between inserting a new row and deleting the oldest row.
     ComeAndGo,
     UpdateRange,
 }
 
-/// What the n-th operation of [`Work::ComeAndGo`] does to the row with this id.
+/// One operation of the insert-and-delete workload, with the id of its row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Come(u64),
     Go(u64),
 }
 
-/// A row goes when as many others came after it as the table has: clients at work at the same time never meet at one.
+/// Returns the n-th operation of the insert-and-delete workload. A row is deleted only after `rows` more inserts, so
+/// concurrent clients never touch the same row.
 pub const fn come_or_go(n: u64, rows: u64) -> Change {
     if n.is_multiple_of(2) {
         Change::Come(rows + n / 2)
@@ -73,12 +75,12 @@ pub const fn come_or_go(n: u64, rows: u64) -> Change {
     }
 }
 
-/// The row that the n-th operation reads or changes.
+/// Returns the id of the row that the n-th operation reads or changes.
 pub fn spread(n: u64, rows: u64) -> u64 {
     n.wrapping_mul(SPREAD) % rows
 }
 
-/// The first row of the range that the n-th operation changes.
+/// Returns the first id of the range that the n-th operation changes.
 pub fn spread_range(n: u64, rows: u64) -> u64 {
     spread(n, rows / RANGE) * RANGE
 }
@@ -91,7 +93,7 @@ pub enum Peer {
 }
 
 impl Work {
-    /// Rows that an operation changes.
+    /// Returns the number of rows that one operation changes.
     const fn changes(self) -> u64 {
         match self {
             Self::UpdateRange => RANGE,
@@ -102,7 +104,7 @@ impl Work {
 }
 
 impl Peer {
-    /// Connects, empties its place and fills its large tables with `rows` rows.
+    /// Connects to a peer, empties its schema and fills its large tables with `rows` rows.
     pub async fn open(address: &Address, rows: u64) -> Result<Self, Failure> {
         let opened = match address {
             Address::Postgres(config) => Postgres::open(config, rows).await.map(Self::Postgres),
@@ -120,7 +122,7 @@ impl Peer {
         }
     }
 
-    /// Where PostgreSQL is, as `psql` takes it too.
+    /// Returns PostgreSQL's connection string, which `psql` also accepts.
     pub fn place(&self) -> Option<&str> {
         match self {
             Self::Postgres(postgres) => Some(&postgres.config),
@@ -128,12 +130,12 @@ impl Peer {
         }
     }
 
-    /// Redis has none with columns, and is asked for its messages only.
+    /// Returns whether the peer has tables. Redis is compared for publish/subscribe only.
     pub const fn has_rows(&self) -> bool {
         !matches!(self, Self::Redis(_))
     }
 
-    /// Whether it brings a row to so many subscribers.
+    /// Returns whether the peer can deliver a row to this many subscribers.
     pub const fn reaches(&self, subscribers: usize) -> bool {
         match self {
             Self::Postgres(_) => false,
@@ -153,13 +155,13 @@ impl Peer {
             workers.push(match self {
                 Self::Postgres(postgres) => Worker::Postgres(postgres.worker(work, rows).await?),
                 Self::Stack(stack) => Worker::Stack(stack.worker(work, rows).await?),
-                Self::Redis(_) => return Err("redis has no rows".into()),
+                Self::Redis(_) => return Err("redis has no tables".into()),
             });
         }
         Ok(workers)
     }
 
-    /// Fills a table of its own with rows in bulk; false if the peer has no way for that.
+    /// Bulk-loads `rows` rows into a table. Returns false if the peer has no bulk load.
     pub async fn copy(&self, rows: u64) -> Result<bool, Failure> {
         match self {
             Self::Postgres(postgres) => postgres.copy(rows).await.map(|()| true),
@@ -167,7 +169,7 @@ impl Peer {
         }
     }
 
-    /// Conversation, author and text of a row of the large table; none if the peer keeps no rows.
+    /// Returns the conversation, author and body of a row in the large table, or `None` if the peer has no tables.
     pub async fn row(&self, id: u64) -> Result<Option<[String; 3]>, Failure> {
         match self {
             Self::Postgres(postgres) => postgres.row(id).await.map(Some),
@@ -176,7 +178,7 @@ impl Peer {
         }
     }
 
-    /// Ids of the last rows of a conversation; none if the peer keeps no rows.
+    /// Returns the ids of a conversation's latest rows, or `None` if the peer has no tables.
     pub async fn page(&self, conversation: u64) -> Result<Option<Vec<String>>, Failure> {
         match self {
             Self::Postgres(postgres) => postgres.page(conversation).await.map(Some),
@@ -185,7 +187,8 @@ impl Peer {
         }
     }
 
-    /// Makes the tables of a query, and gives the ids that its first operation finds; none if the peer keeps no rows.
+    /// Creates the tables for a query and returns the ids that its first operation finds, or `None` if the peer has no
+    /// tables.
     pub async fn set_up(
         &self,
         query: &'static Everyday,
@@ -198,7 +201,7 @@ impl Peer {
         }
     }
 
-    /// Processor time of all of its processes.
+    /// Returns the total CPU time of the peer's processes.
     pub fn cpu(&self) -> Result<Duration, Failure> {
         match self {
             Self::Postgres(postgres) => cpu_of_family(postgres.postmaster),
@@ -223,7 +226,7 @@ impl Operator for Worker {
     }
 }
 
-/// The process whose child `pid` is.
+/// Returns the id of a process's parent.
 fn parent_of(pid: u32) -> Result<u32, Failure> {
     Ok(stat_of(pid)?
         .get(STAT_PARENT)
@@ -231,12 +234,12 @@ fn parent_of(pid: u32) -> Result<u32, Failure> {
         .parse()?)
 }
 
-// Fields of proc(5) as they are counted after the process's name.
+// Indexes of the fields in `/proc/PID/stat`, counted after the process name. See proc(5).
 const STAT_PARENT: usize = 1;
 const STAT_TICKS_OF_CHILDREN: [usize; 2] = [13, 14];
 
-/// CPU time of a process and its children: those that run, and those that have ended. One that ends while this is read
-/// may be missing, so a later reading can be a little smaller.
+/// Returns the CPU time of a process and its running and exited children. A child that exits during the reading may be
+/// missed, so a later reading can be slightly smaller.
 fn cpu_of_family(parent: u32) -> Result<Duration, Failure> {
     let stat = stat_of(parent)?;
     let mut sum = ticks_of(&stat, &STAT_TICKS)? + ticks_of(&stat, &STAT_TICKS_OF_CHILDREN)?;
@@ -245,7 +248,7 @@ fn cpu_of_family(parent: u32) -> Result<Duration, Failure> {
         let Some(pid) = name.to_str().and_then(|name| name.parse().ok()) else {
             continue;
         };
-        // A process that ends meanwhile is none.
+        // Skip a process that has exited in the meantime.
         let Ok(stat) = stat_of(pid) else { continue };
         if stat.get(STAT_PARENT).map(String::as_str) == Some(parent.to_string().as_str()) {
             sum += ticks_of(&stat, &STAT_TICKS)?;

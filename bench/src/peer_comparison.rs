@@ -1,4 +1,6 @@
-//! Ours and the peers at the same work, in turns: A B A B A B, so that a machine that becomes slower does it to all.
+//! Runs the same workload on KalamDB and on the peers.
+//!
+//! The systems alternate (A B A B A B), so that a slowdown of the machine affects all of them equally.
 
 use crate::Failure;
 use crate::http_client::Client;
@@ -8,27 +10,27 @@ use crate::report::Measurement;
 use crate::run_plan::Plan;
 use crate::server_process::ServerProcess;
 
-/// Turns of each, where there is somebody to take turns with.
+/// Number of runs per system when there is a peer to alternate with.
 pub const TURNS: u32 = 3;
 
-/// One kind of operation.
+/// One workload to measure on KalamDB and on every peer that supports it.
 pub struct Contest<'a> {
     pub scenario: &'a str,
     pub name: &'a str,
     pub clients: usize,
-    /// Number of the first operation: those of two contests that insert into one table must not meet.
+    /// Number of the first operation. Two comparisons that insert into the same table must use disjoint ranges.
     pub first: u64,
-    /// Rows that an operation reads or writes.
+    /// Number of rows that one operation reads or writes.
     pub rows: u64,
-    /// What peers do; none if they have nothing alike.
+    /// The equivalent workload for peers, or `None` if they have none.
     pub work: Option<Work>,
-    /// What the server does.
+    /// Builds the requests for KalamDB.
     pub make: MakeBody,
     pub answer: Answer,
 }
 
 impl Contest<'_> {
-    /// Measures, compares and records.
+    /// Measures every system and records the results with their ratios.
     pub async fn run(
         self,
         plan: &Plan,
@@ -50,11 +52,11 @@ impl Contest<'_> {
             let (make, answer) = (&self.make, self.answer);
             let clients =
                 Statements::connect(server.port, root, self.clients, make, answer).await?;
-            // Each side goes on where its last turn ended.
+            // Each system continues from the operation at which its last run stopped.
             let first = self.first + ours.operations();
             ours.add(&drive(plan, clients, first, &|| server.cpu()).await?)?;
             if !peers.is_empty() {
-                // What our writes left to compact must not take processors from a peer.
+                // Wait for compaction to finish, so that it does not take CPU time from a peer.
                 server.settle().await?;
             }
             for ((peer, work), theirs) in peers.iter().zip(&mut theirs) {
@@ -93,7 +95,7 @@ impl Contest<'_> {
     }
 }
 
-/// Ours in terms of a peer's.
+/// Adds the ratios of KalamDB's results to a peer's results.
 fn versus(measurement: Measurement, peer: &str, ours: &Measured, theirs: &Measured) -> Measurement {
     let median = |measured: &Measured| measured.histogram.value_at_quantile(0.5).max(1) as f64;
     measurement

@@ -1,4 +1,4 @@
-//! What was measured, as it is printed, kept and compared.
+//! The benchmark report: its JSON format, its text rendering and the recording of measurements.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,33 +12,33 @@ use crate::Failure;
 use crate::baseline;
 use crate::scenario_catalog;
 
-/// Of the file's form.
+/// Version of the JSON file format.
 const FORMAT: u32 = 1;
 
-/// How long appends are probed for, before and after.
+/// Duration of each `fdatasync` probe.
 const PROBE: Duration = Duration::from_secs(1);
 
-/// The figure that a durable measurement has of the disk beside it.
+/// Name of the metric that records the disk's `fdatasync` latency during a durable measurement.
 pub const FDATASYNC: &str = "fdatasync [µs]";
 
-/// Above this the disk is busy with something else.
+/// Latency above which the disk is considered busy with other work.
 const FDATASYNC_MAX_US: f64 = 400.0;
 
-/// Steps of the curve of latencies: as many to the left of each further nine.
+/// Resolution of the latency curve: the number of points each time the distance to 100% halves.
 const CURVE_STEPS: u32 = 4;
 
-/// Everything of one run.
+/// The results of one benchmark run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
     format: u32,
     pub version: String,
-    /// In UTC.
+    /// The time of the run, in UTC.
     pub date: String,
     pub machine: Machine,
     pub measurements: Vec<Measurement>,
 }
 
-/// Where it ran. What was measured on a busy machine is void.
+/// The machine that ran the benchmark. Results from a busy machine are invalid.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Machine {
     pub processors: usize,
@@ -47,18 +47,18 @@ pub struct Machine {
     pub after: Quiet,
 }
 
-/// How busy the machine is.
+/// A sample of how busy the machine is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Quiet {
-    /// Over one minute.
+    /// The one-minute load average.
     pub load_average: f64,
-    /// An append of 256 bytes with `fdatasync`, in µs.
+    /// Latency of a 256-byte append with `fdatasync`, in µs.
     pub fdatasync_p50_us: u64,
     pub fdatasync_p99_us: u64,
 }
 
 impl Quiet {
-    /// `folder` is on the disk that is looked at.
+    /// Samples the load average and the latency of the disk that holds the given directory.
     pub fn probe(folder: &Path) -> Result<Self, Failure> {
         let folder = tempfile::tempdir_in(folder)?;
         let load = std::fs::read_to_string("/proc/loadavg")?;
@@ -71,34 +71,36 @@ impl Quiet {
     }
 }
 
-/// Whose figures they are.
+/// The system that a measurement belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
     #[default]
     Ours,
-    /// A floor or a peer: it says how the machine was.
+    /// A baseline or a peer, which serves as a reference for the machine's speed.
     Beside,
 }
 
-/// One line: a scenario in one way.
+/// One row of the report: one variant of a scenario.
+///
+/// `compare` matches reports by the names of measurements and metrics, so those names must not change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Measurement {
     pub scenario: String,
     #[serde(default)]
     pub side: Side,
-    /// What was done, as in `insert, 32 clients`.
+    /// The name of the variant, such as `INSERT, 32 clients`.
     pub name: String,
     pub operations: u64,
     pub per_second: Option<f64>,
-    /// Processor time of the server for one operation.
+    /// The server's CPU time per operation.
     pub cpu_us: Option<f64>,
     pub latency: Option<Latency>,
-    /// Everything else by its name and unit, as in `RSS [MiB]`.
+    /// All other metrics, keyed by name and unit, such as `RSS [MiB]`.
     pub figures: BTreeMap<String, f64>,
 }
 
-/// In µs.
+/// Latency percentiles, in µs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Latency {
     pub p50: u64,
@@ -106,7 +108,7 @@ pub struct Latency {
     pub p99: u64,
     pub p999: u64,
     pub max: u64,
-    /// Percentiles and their values, closer together to the right.
+    /// Pairs of percentile and latency, with more points towards the tail.
     pub curve: Vec<(f64, u64)>,
 }
 
@@ -142,7 +144,7 @@ impl Measurement {
         }
     }
 
-    /// Of a floor or a peer.
+    /// Marks the measurement as that of a baseline or a peer.
     pub fn beside(self) -> Self {
         Self {
             side: Side::Beside,
@@ -156,7 +158,7 @@ impl Measurement {
         self
     }
 
-    /// Processor time of all operations.
+    /// Sets the CPU time per operation from the total CPU time.
     pub fn cpu(mut self, cpu: Duration) -> Self {
         self.cpu_us = Some(cpu.as_secs_f64() * 1e6 / self.operations.max(1) as f64);
         self
@@ -178,7 +180,7 @@ impl Measurement {
         self.figures.insert(name.to_owned(), value);
     }
 
-    /// Median and 99th percentile of ours in terms of the floor's.
+    /// Adds the ratios of KalamDB's median and 99th percentile to those of the baseline.
     pub fn ratios(self, what: &str, ours: &Histogram<u64>, floor: &Histogram<u64>) -> Self {
         let ratio = |quantile| {
             let floor = floor.value_at_quantile(quantile).max(1);
@@ -188,17 +190,17 @@ impl Measurement {
             .figure(&format!("{what}p99 ratio"), ratio(0.99))
     }
 
-    /// Whether it was durable work on a busy disk, which says nothing about the server.
+    /// Returns whether this is a durable measurement taken on a busy disk, which says nothing about the server.
     pub fn is_void(&self) -> bool {
         self.figures
             .get(FDATASYNC)
             .is_some_and(|micros| *micros > FDATASYNC_MAX_US)
     }
 
-    /// Its figures in words, and which goals they reach.
+    /// Formats the metrics and marks whether each meets its target.
     pub fn figures_text(&self) -> String {
         let void = if self.is_void() {
-            "void, the disk is busy: "
+            "invalid, the disk is busy: "
         } else {
             ""
         };
@@ -216,7 +218,7 @@ impl Measurement {
     }
 }
 
-/// Three digits that matter.
+/// Formats a number with about three significant digits.
 pub fn short(value: f64) -> String {
     match value.abs() {
         1_000.0.. => format!("{value:.0}"),
@@ -226,7 +228,7 @@ pub fn short(value: f64) -> String {
     }
 }
 
-/// Takes measurements as they come.
+/// Collects the measurements of a run.
 #[derive(Debug, Default)]
 pub struct Recorder(Mutex<Vec<Measurement>>);
 
@@ -240,13 +242,13 @@ impl Recorder {
         all.len()
     }
 
-    /// Adds to all measurements from this one on.
+    /// Applies `change` to every measurement from index `first` on.
     pub fn amend(&self, first: usize, change: impl FnMut(&mut Measurement)) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter_mut().skip(first).for_each(change);
     }
 
-    /// What the server did a second in a scenario, if that was measured in this run.
+    /// Returns KalamDB's throughput in a scenario, if this run has measured it.
     pub fn rate_of(&self, scenario: &str) -> Option<f64> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.iter()
@@ -254,7 +256,7 @@ impl Recorder {
             .and_then(|measurement| measurement.per_second)
     }
 
-    /// Keeps it, and says on standard error how far the run is.
+    /// Stores a measurement and prints it to standard error as progress.
     pub fn record(&self, measurement: Measurement) {
         use std::io::Write as _;
         let rate = measurement
@@ -271,7 +273,7 @@ impl Recorder {
             rate.unwrap_or_default(),
             latency.unwrap_or_default()
         );
-        // Nobody needs to read it: the report has all of it.
+        // Ignore a failed write, because the report contains the same data.
         let _ = writeln!(std::io::stderr().lock(), "{line}");
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.push(measurement);
@@ -303,19 +305,19 @@ impl Report {
         let name = path.display();
         let text = std::fs::read_to_string(path).map_err(|error| format!("{name}: {error}"))?;
         let report: Self =
-            serde_json::from_str(&text).map_err(|error| format!("{name} is no report: {error}"))?;
+            serde_json::from_str(&text).map_err(|error| format!("{name} is not a valid report: {error}"))?;
         if report.format != FORMAT {
             return Err(format!("{name} has format {}, not {FORMAT}", report.format).into());
         }
         Ok(report)
     }
 
-    /// For people.
+    /// Renders the report as a text table.
     pub fn text(&self) -> String {
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::NOTHING);
         table.set_header([
-            "scenario", "what", "per s", "p50 µs", "p99 µs", "max µs", "CPU µs", "figures",
+            "scenario", "measurement", "per s", "p50 µs", "p99 µs", "max µs", "CPU µs", "metrics",
         ]);
         for measurement in &self.measurements {
             let latency = measurement.latency.as_ref();
@@ -343,7 +345,7 @@ impl Report {
             after,
         } = &self.machine;
         format!(
-            "KalamDB {} on {processors} processors, Linux {kernel}, {}; load {} → {}, fdatasync p50 {} → {} µs",
+            "KalamDB {} on {processors} CPUs, Linux {kernel}, {}; load {} → {}, fdatasync p50 {} → {} µs",
             self.version,
             self.date,
             before.load_average,
@@ -375,7 +377,7 @@ mod tests {
         );
         assert_eq!(
             measured(4_000.0).figures_text(),
-            "void, the disk is busy: fdatasync [µs] 4000, p50 / stack 0.50"
+            "invalid, the disk is busy: fdatasync [µs] 4000, p50 / stack 0.50"
         );
     }
 }

@@ -1,10 +1,11 @@
-//! The time at which a row was sent and whom it is for, inside of the row: who receives it knows how long it was under
-//! way and whether it came to the right place, without decoding JSON.
+//! A marker embedded in a row's text that holds the send time and the intended recipient.
+//!
+//! A subscriber uses it to measure latency and to check routing without decoding JSON.
 
 use std::sync::LazyLock;
 use std::time::Instant;
 
-/// What people write, after the marker.
+/// The chat message that follows the marker.
 pub const TEXT: &str =
     "See you at noon then, and bring the notes of yesterday's meeting with you \u{1f44d}";
 
@@ -14,7 +15,7 @@ const TARGET_DIGITS: usize = 8;
 
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// What a marker says.
+/// The send time and the recipient of a row.
 #[derive(Clone, Copy, Debug)]
 pub struct Marker {
     pub sent_ns: u64,
@@ -22,22 +23,22 @@ pub struct Marker {
     pub target: u64,
 }
 
-/// Nanoseconds since the first call.
+/// Returns the nanoseconds since the first call.
 pub fn now_ns() -> u64 {
     START.elapsed().as_nanos() as u64
 }
 
 impl Marker {
-    /// The text of a row. Always of the same length.
+    /// Returns the row's text, which always has the same length.
     pub fn text(self) -> String {
         let Self { sent_ns, target } = self;
         format!("@T{sent_ns:0TIME_DIGITS$}@K{target:0TARGET_DIGITS$};{TEXT}")
     }
 
-    /// The marker in a message, if it has one.
+    /// Parses the marker in a message, if there is one.
     pub fn find(message: &[u8]) -> Option<Self> {
         let time = time_at(message)?;
-        // Two bytes between the numbers say which is which.
+        // Skip the two-byte `@K` separator between the numbers.
         let target = time + TIME_DIGITS + 2;
         Some(Self {
             sent_ns: number(message.get(time..time + TIME_DIGITS)?)?,
@@ -46,7 +47,7 @@ impl Marker {
     }
 }
 
-/// Puts another time into a message that has a marker.
+/// Overwrites the send time in a message that has a marker.
 pub fn stamp(message: &mut [u8], sent_ns: u64) {
     if let Some(time) = time_at(message) {
         let digits = format!("{sent_ns:0TIME_DIGITS$}");
@@ -54,7 +55,7 @@ pub fn stamp(message: &mut [u8], sent_ns: u64) {
     }
 }
 
-/// Occurrences of `needle` in `hay`.
+/// Counts the occurrences of `needle`.
 pub fn count(hay: &[u8], needle: &[u8]) -> usize {
     let mut rest = hay;
     let mut count = 0;
@@ -65,9 +66,9 @@ pub fn count(hay: &[u8], needle: &[u8]) -> usize {
     count
 }
 
-/// Where `needle` begins in `hay`.
+/// Returns the offset of the first occurrence of `needle`.
 pub fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
-    // SAFETY: both pointers are to as many bytes as is said.
+    // SAFETY: both pointers are valid for the given lengths.
     let found = unsafe {
         libc::memmem(
             hay.as_ptr().cast(),
@@ -79,12 +80,12 @@ pub fn find(hay: &[u8], needle: &[u8]) -> Option<usize> {
     (!found.is_null()).then(|| found as usize - hay.as_ptr() as usize)
 }
 
-/// Where the digits of the time begin.
+/// Returns the offset of the send time's digits.
 fn time_at(message: &[u8]) -> Option<usize> {
     find(message, TIME).map(|at| at + TIME.len())
 }
 
-/// Decimal digits up to the first byte that is none.
+/// Parses the decimal digits at the start of `bytes`.
 pub fn leading_number(bytes: &[u8]) -> Option<u64> {
     let digits = bytes.iter().take_while(|byte| byte.is_ascii_digit());
     number(&bytes[..digits.count()])

@@ -1,4 +1,4 @@
-//! What to measure.
+//! The configuration of a benchmark run.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,27 +9,27 @@ use crate::Failure;
 use crate::peer::Peer;
 use crate::report::{FDATASYNC, Measurement, Quiet, Recorder};
 
-/// What to measure, and where the measurements go.
+/// The scenarios and settings of a run, and the recorder for its results.
 pub struct Plan {
     pub server: PathBuf,
     /// The `kalam` binary, if it was found.
     pub shell: Option<PathBuf>,
-    /// On the disk that is written to.
+    /// The directory in which the servers store their data.
     pub folder: PathBuf,
-    /// Of each measurement.
+    /// The duration of each measurement.
     pub duration: Duration,
-    /// Names of scenarios; empty means all.
+    /// Names of the selected scenarios. An empty list selects all.
     pub wanted: Vec<String>,
     pub sockets: Option<usize>,
     pub subscriptions: usize,
     pub writers: usize,
-    /// Of the tables that are read by key and loaded in bulk.
+    /// Number of rows in the tables that are read by key or bulk-loaded.
     pub rows: u64,
-    /// Operations a second of an open loop; none: each client goes on when it has its answer.
+    /// Operations per second for an open loop, or `None` for a closed loop.
     pub rate: Option<f64>,
-    /// Of the live scenarios; the others say themselves.
+    /// The durability mode of the live query scenarios. The other scenarios set their own.
     pub durability: String,
-    /// Who does the same beside the server.
+    /// The systems to compare with.
     pub peers: Vec<Peer>,
     pub recorder: Recorder,
 }
@@ -47,12 +47,12 @@ impl Plan {
         self.wanted.is_empty() || self.wanted.iter().any(is_it)
     }
 
-    /// Whether something is measured that is on disk before it is acknowledged.
+    /// Returns whether the run includes writes that are fsynced before they are acknowledged.
     pub fn is_durable(&self) -> bool {
         self.wants_any(&["W3", "W4"]) || self.live_are_durable()
     }
 
-    /// Whether the live scenarios are.
+    /// Returns whether the live query scenarios fsync their writes.
     pub fn live_are_durable(&self) -> bool {
         self.durability == "sync"
     }
@@ -61,12 +61,12 @@ impl Plan {
         names.iter().any(|name| self.wants(name))
     }
 
-    /// An empty folder for a server of its own.
+    /// Creates an empty data directory for one server.
     pub fn data_folder(&self) -> Result<TempDir, Failure> {
         Ok(tempfile::tempdir_in(&self.folder)?)
     }
 
-    /// Sockets of a scenario that has this many if nothing was said.
+    /// Returns the value of `--sockets`, or the scenario's default.
     pub fn sockets(&self, usual: usize) -> usize {
         self.sockets.unwrap_or(usual)
     }
@@ -75,7 +75,8 @@ impl Plan {
         self.recorder.record(measurement);
     }
 
-    /// Does durable work between two looks at the disk. The slower one stands beside each figure that the work gave.
+    /// Runs a durable workload between two disk probes, and attaches the slower probe's latency to each of its
+    /// measurements.
     pub async fn durable(
         &self,
         work: impl Future<Output = Result<(), Failure>>,

@@ -1,20 +1,21 @@
-//! The scenarios that there are, what each does, and the figures to reach.
+//! The list of scenarios, with the workload and the performance targets of each.
 
-/// What `list` shows.
+/// One scenario, as shown by `kalam bench list`.
 pub struct Entry {
     pub name: &'static str,
     pub work: &'static str,
-    /// In words; what compares with another system needs that system beside it.
+    /// A description of the targets. A target relative to another system can be checked only if that peer takes part.
     pub figure: &'static str,
     goals: &'static [Goal],
 }
 
-/// A figure that a run can judge by itself.
+/// A target that a run checks automatically.
 pub struct Goal {
     figure: &'static str,
     bound: Bound,
 }
 
+/// The limit that a metric must meet.
 enum Bound {
     AtMost(f64),
     AtLeast(f64),
@@ -69,8 +70,8 @@ const fn everyday(name: &'static str, work: &'static str) -> Entry {
 pub const ALL: &[Entry] = &[
     entry(
         "floor",
-        "a bare HTTP endpoint that answers the same bytes, 1 and 32 clients",
-        "what the machine gives",
+        "a bare HTTP endpoint that returns the same bytes, 1 and 32 clients",
+        "none: this is the machine's baseline",
     ),
     with_goals(
         entry(
@@ -85,7 +86,7 @@ pub const ALL: &[Entry] = &[
     ),
     entry(
         "W2",
-        "the same by query over one socket, 64 in flight",
+        "the same INSERT over one WebSocket, 64 in flight",
         "≥ 2.5 × pgbench async",
     ),
     with_goals(
@@ -115,7 +116,7 @@ pub const ALL: &[Entry] = &[
         entry(
             "W6",
             "UPDATE by key, INSERT and DELETE by key, 32 clients; UPDATE of a range of 100",
-            "≤ 0.25 × the stack's CPU; range ≤ 20 µs a row",
+            "≤ 0.25 × the stack's CPU; range ≤ 20 µs per row",
         ),
         &[
             Goal::at_most("CPU / stack", 0.25),
@@ -137,7 +138,7 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "W8",
-            "W1 into a table with one index, in turns with one without",
+            "W1 into a table with one index, compared with a table without an index",
             "≤ 1.5 × its time and its CPU",
         ),
         &[
@@ -184,7 +185,7 @@ pub const ALL: &[Entry] = &[
     ),
     everyday(
         "R5",
-        "open to-dos of one of 20,000 users through an index, 32 clients",
+        "open to-dos for one of 20,000 users through an index, 32 clients",
     ),
     everyday(
         "R6",
@@ -195,24 +196,24 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "S1",
-            "INSERT → one subscriber has it, over HTTP and over a socket",
+            "latency from INSERT to one subscriber, writing over HTTP and over a WebSocket",
             "p50 ≤ 0.15 × stack",
         ),
         &[Goal::at_most("p50 / stack", 0.15)],
     ),
     with_goals(
-        entry("S2", "to 100 and 1,000 subscribers", "≤ 0.5 × stack"),
+        entry("S2", "fan-out to 100 and 1,000 subscribers", "≤ 0.5 × stack"),
         &[Goal::at_most("p50 / stack", 0.5)],
     ),
     entry(
         "S3",
-        "to 10,000 subscribers",
-        "p50 and p99 ≤ 0.85 × Bun; ≤ 1.5 × the floor",
+        "fan-out to 10,000 subscribers",
+        "p50 and p99 ≤ 0.85 × Bun; ≤ 1.5 × the baseline",
     ),
     with_goals(
         entry(
             "S4",
-            "10,000 users, each change reaches one",
+            "10,000 users, each change is delivered to one of them",
             "≥ 5 × the stack's deliveries/s, p99 ≤ 10 ms",
         ),
         &[Goal::at_most("p99 [ms]", 10.0)],
@@ -220,8 +221,8 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "S5",
-            "10,000 distinct conditions on one table, beside as many sockets with one each",
-            "≤ 1.2 × the CPU of one each",
+            "10,000 distinct filters on one table, compared with one filter per socket",
+            "≤ 1.2 × the CPU of one filter per socket",
         ),
         &[Goal::at_most("CPU ratio", 1.2)],
     ),
@@ -233,7 +234,7 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "S7",
-            "10,000 clients come back at once",
+            "10,000 clients reconnect concurrently",
             "all live within 2 s, RSS back within 10 %",
         ),
         &[
@@ -244,8 +245,8 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "S8",
-            "a message to a room with policies: 1,000 subscribers in 200 of 100,000 rooms each",
-            "≤ 1.3 × the CPU of one without policies",
+            "a message under row-level security: 1,000 subscribers in 200 of 100,000 rooms each",
+            "≤ 1.3 × the CPU without policies",
         ),
         &[Goal::at_most("CPU ratio", 1.3)],
     ),
@@ -263,7 +264,7 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "M2",
-            "memory of a further subscription, same text and distinct ones",
+            "memory of an additional subscription, with identical and with distinct SQL",
             "≤ 350 bytes",
         ),
         &[Goal::at_most("bytes/subscription", 350.0)],
@@ -271,8 +272,8 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "M3",
-            "memory after a million rows and three times 18,000 sockets that came and went",
-            "≤ 1.15 × the first time",
+            "memory after a million rows and three rounds of opening and closing 18,000 sockets",
+            "≤ 1.15 × the first round",
         ),
         &[Goal::at_most("RSS ratio", 1.15)],
     ),
@@ -291,7 +292,7 @@ pub const ALL: &[Entry] = &[
     with_goals(
         entry(
             "I1",
-            "start to first answer: empty, 1,000 tables, 10,000 users",
+            "time to first response: empty, 1,000 tables, 10,000 users",
             "≤ 25 ms; ≤ 60 ms; ≤ 3 s with a million users",
         ),
         &[
@@ -318,7 +319,7 @@ pub const ALL: &[Entry] = &[
         ],
     ),
     with_goals(
-        entry("D1", "bytes a row takes on disk, with its key", "≤ 155"),
+        entry("D1", "disk usage per row in bytes, including its key", "≤ 155"),
         &[Goal::at_most("bytes a row", 155.0)],
     ),
     with_goals(
@@ -335,7 +336,7 @@ pub const ALL: &[Entry] = &[
     ),
 ];
 
-/// The goal of a figure, where it has one.
+/// Returns the target for a metric, if it has one.
 pub fn goal(scenario: &str, figure: &str) -> Option<&'static Goal> {
     let entry = ALL.iter().find(|entry| entry.name == scenario)?;
     entry.goals.iter().find(|goal| goal.figure == figure)

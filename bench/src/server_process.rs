@@ -1,4 +1,4 @@
-//! The server under test as a child process, and what the kernel says about it.
+//! Runs the server under test as a child process, and reads its CPU and memory usage from `/proc`.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -8,30 +8,31 @@ use std::time::{Duration, Instant};
 
 use crate::Failure;
 
-/// Password of root in the data folders that the program makes.
+/// Root's password on the servers that the benchmark starts.
 pub const PASSWORD: &str = "load-program-password";
 
-/// Signs the server's tokens.
+/// The secret with which those servers sign tokens.
 pub const JWT_SECRET: &str = "load-program-secret-of-32-bytes-and-more";
 
 /// Resident memory of a process.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {
     pub resident_kib: f64,
-    /// Without the pages of files: the program itself and what it has mapped.
+    /// Resident memory without file-backed pages, such as the binary and memory-mapped files.
     pub anonymous_kib: f64,
 }
 
-/// A process that the run needs; killed when dropped.
+/// A child process that is killed on drop.
 pub struct Process(Child);
 
 impl Process {
-    /// Starts it where Ctrl-C does not reach it: the run ends what it has started.
+    /// Starts the command in its own process group, so that Ctrl-C does not reach it. The benchmark stops its children
+    /// itself.
     pub fn start(command: &mut Command) -> io::Result<Self> {
         command.process_group(0).spawn().map(Self)
     }
 
-    /// CPU time that it used so far, user and system.
+    /// Returns the user and system CPU time used so far.
     pub fn cpu(&self) -> Result<Duration, Failure> {
         cpu_of(self.0.id())
     }
@@ -52,17 +53,17 @@ impl Drop for Process {
 pub struct ServerProcess {
     process: Process,
     pub port: u16,
-    /// From the start of the process to the first answer of `/health`.
+    /// Time from starting the process until the first response from `/health`.
     pub start_time: Duration,
 }
 
 impl ServerProcess {
-    /// Starts the server on a free port with its data in `folder`.
+    /// Starts the server on a free port with the given data directory.
     pub async fn start(server: &Path, folder: &Path, durability: &str) -> Result<Self, Failure> {
         Self::start_with(server, folder, durability, &[]).await
     }
 
-    /// With settings by their variables.
+    /// Starts the server with additional settings, given as environment variables.
     pub async fn start_with(
         server: &Path,
         folder: &Path,
@@ -81,7 +82,7 @@ impl ServerProcess {
                 "--data-dir",
             ])
             .arg(folder)
-            // Where it tells the shell that it is there: the user's own shell must not find it.
+            // The server writes its discovery file here, where the user's own `kalam` does not find it.
             .env("XDG_CONFIG_HOME", folder)
             .env("KALAMDB_ROOT_PASSWORD", PASSWORD)
             .env("KALAMDB_JWT_SECRET", JWT_SECRET)
@@ -106,19 +107,19 @@ impl ServerProcess {
                 return Ok(());
             }
             if let Some(status) = self.process.ended()? {
-                return Err(format!("the server ended: {status}").into());
+                return Err(format!("the server exited: {status}").into());
             }
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
-        Err("the server did not answer within a minute".into())
+        Err("the server did not respond within a minute".into())
     }
 
-    /// CPU time that the process used so far, user and system.
+    /// Returns the user and system CPU time used so far.
     pub fn cpu(&self) -> Result<Duration, Failure> {
         self.process.cpu()
     }
 
-    /// Resident memory in MiB.
+    /// Returns the resident memory in MiB.
     pub fn memory_mib(&self) -> Result<f64, Failure> {
         Ok(self.memory()?.resident_kib / 1_024.0)
     }
@@ -138,12 +139,12 @@ impl ServerProcess {
         })
     }
 
-    /// Waits until the server has nothing more to do, and has had time to give memory back.
+    /// Waits until the server is idle and has had time to release memory.
     pub async fn settle(&self) -> Result<(), Failure> {
         const LOOKS_MAX: usize = 120;
         const LOOK_EVERY: Duration = Duration::from_millis(500);
         const QUIET_LOOKS: usize = 3;
-        // Two ticks: of the clock that the kernel counts with.
+        // Two ticks of the kernel's CPU accounting clock.
         const QUIET: Duration = Duration::from_millis(20);
         let mut quiet = 0;
         let mut before = self.cpu()?;
@@ -156,19 +157,19 @@ impl ServerProcess {
                 return Ok(());
             }
         }
-        Err("the server does not come to rest".into())
+        Err("the server did not become idle".into())
     }
 }
 
-/// CPU time that a process used so far, user and system.
+/// Returns the user and system CPU time that a process has used so far.
 pub fn cpu_of(pid: u32) -> Result<Duration, Failure> {
     Ok(duration_of(ticks_of(&stat_of(pid)?, &STAT_TICKS)?))
 }
 
-/// Where [`stat_of`] has the ticks of the process itself.
+/// Indexes of `utime` and `stime` in the result of [`stat_of`].
 pub const STAT_TICKS: [usize; 2] = [11, 12];
 
-/// The fields of proc(5)'s `stat` after the process's name.
+/// Returns the fields of `/proc/PID/stat` that follow the process name. See proc(5).
 pub fn stat_of(pid: u32) -> Result<Vec<String>, Failure> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .map_err(|error| format!("the process {pid} is not on this machine: {error}"))?;
@@ -176,7 +177,7 @@ pub fn stat_of(pid: u32) -> Result<Vec<String>, Failure> {
     Ok(fields.split_whitespace().map(str::to_owned).collect())
 }
 
-/// The sum of some fields.
+/// Returns the sum of the given fields.
 pub fn ticks_of(stat: &[String], fields: &[usize]) -> Result<u64, Failure> {
     let mut sum = 0;
     for field in fields {
@@ -185,12 +186,12 @@ pub fn ticks_of(stat: &[String], fields: &[usize]) -> Result<u64, Failure> {
     Ok(sum)
 }
 
-/// The kernel counts in ticks of 10 ms.
+/// Converts kernel clock ticks, which are 10 ms each, to a duration.
 pub const fn duration_of(ticks: u64) -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// A port that nothing listens on at the moment.
+/// Returns a port that is currently unused.
 pub fn free_port() -> Result<u16, Failure> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?
         .local_addr()?

@@ -1,6 +1,7 @@
-//! Thousands of subscribers in one thread: they connect, authenticate, subscribe and then count what they get.
+//! Simulates thousands of subscribers on one thread. They connect, authenticate, subscribe and count the changes that
+//! they receive.
 //!
-//! The driver's half: commands to the thread and what it found.
+//! This module is the scenarios' interface: it sends commands to the thread in `event_loop` and returns the results.
 
 mod connection;
 mod event_loop;
@@ -18,24 +19,24 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::Failure;
 
-/// No step takes this long on any machine.
+/// Timeout for one step, generous enough for any machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The message of a subscription, by socket and by number on it.
+/// Builds a subscribe message from the socket's index and the subscription's index on that socket.
 pub type MakeMessage = Arc<dyn Fn(usize, usize) -> String + Send + Sync>;
 
-/// What sockets say.
+/// The server, credentials and subscriptions for a set of sockets.
 #[derive(Clone)]
 pub struct Script {
     pub port: u16,
-    /// `Authorization` of the upgrade; socket n has that of n modulo their number.
+    /// `Authorization` values for the upgrade requests, used round-robin.
     pub authorizations: Arc<[String]>,
-    /// Subscriptions to begin on each socket.
+    /// Number of subscriptions to start on each socket.
     pub subscriptions: usize,
     pub message: MakeMessage,
 }
 
-/// Where the rows of a subscription begin.
+/// The initial rows that a subscription asks for.
 #[derive(Clone, Copy, Debug)]
 pub enum Start {
     All,
@@ -43,7 +44,8 @@ pub enum Start {
     After(u64),
 }
 
-/// A `subscribe` message. An id of `k` and a number gets only rows whose marker has that number as target.
+/// Builds a `subscribe` message. A subscription with the id `k<number>` must only receive rows whose marker has that
+/// number as its target.
 pub fn subscribe(id: &str, sql: &str, start: Start) -> String {
     let options = match start {
         Start::All => json!({}),
@@ -54,27 +56,27 @@ pub fn subscribe(id: &str, sql: &str, start: Start) -> String {
         .to_string()
 }
 
-/// Sockets that became live, or whose further subscriptions did.
+/// The result of opening sockets or of adding subscriptions to them.
 pub struct Opened {
     pub elapsed: Duration,
-    /// From the first step of a socket to its last row, in µs.
+    /// Time from each socket's first step until its last initial row, in µs.
     pub each: Histogram<u64>,
-    /// Initial rows of all of them.
+    /// Total number of initial rows.
     pub rows: u64,
-    /// The lowest seq that a subscription is up to.
+    /// The lowest sequence number that any subscription has reached.
     pub last_seq: u64,
-    /// What the server sent to the first socket before its subscription, and to the subscription.
+    /// The bytes that the server sent to the first socket: the handshake, and the response to its subscription.
     pub answers: [Vec<u8>; 2],
 }
 
-/// What came since it was last asked for.
+/// The messages received since the last call to `take`.
 pub struct Received {
-    /// Changes of each socket.
+    /// Number of changes per socket.
     pub changes: Vec<u32>,
-    /// From the marker's time to the arrival, in µs.
+    /// Time from the marker's send time until arrival, in µs.
     pub latency: Histogram<u64>,
     pub pings: u64,
-    /// The first change, as a frame.
+    /// The frame of the first change.
     pub sample: Vec<u8>,
 }
 
@@ -83,12 +85,12 @@ impl Received {
         self.changes.iter().map(|changes| u64::from(*changes)).sum()
     }
 
-    /// Every socket must have got as many changes as `expected` says.
+    /// Checks that every socket received the `expected` number of changes.
     pub fn check(&self, expected: impl Fn(usize) -> u64) -> Result<(), Failure> {
         for (socket, changes) in self.changes.iter().enumerate() {
             let expected = expected(socket);
             if u64::from(*changes) != expected {
-                let text = format!("socket {socket} got {changes} changes instead of {expected}");
+                let text = format!("socket {socket} received {changes} changes, expected {expected}");
                 return Err(text.into());
             }
         }
@@ -96,15 +98,16 @@ impl Received {
     }
 }
 
+/// A command to the subscriber thread.
 enum Command {
-    /// Sockets besides those that there are.
+    /// Open additional sockets.
     Open {
         script: Script,
         sockets: usize,
         pending_max: usize,
         reply: Reply<Opened>,
     },
-    /// Further subscriptions on each socket.
+    /// Add subscriptions to every open socket.
     Subscribe {
         script: Script,
         pending_max: usize,
@@ -116,7 +119,7 @@ enum Command {
 
 type Reply<T> = oneshot::Sender<Result<T, Failure>>;
 
-/// How far the subscribers are, for the driver to wait on.
+/// The subscriber thread's progress, which the scenario waits on.
 struct Progress {
     arrived: AtomicU64,
     awaited: AtomicU64,
@@ -129,7 +132,8 @@ impl Progress {
     fn change(&self, now_ns: u64) {
         self.last_ns.store(now_ns, Ordering::Relaxed);
         let arrived = self.arrived.load(Ordering::Relaxed) + 1;
-        // Both sides write first and look at what the other wrote then, so that one of them sees that it is enough.
+        // Each side stores its own counter before it loads the other's, so at least one of them sees that the target
+        // has been reached.
         self.arrived.store(arrived, Ordering::SeqCst);
         if arrived == self.awaited.load(Ordering::SeqCst) {
             self.notify.notify_one();
@@ -148,9 +152,9 @@ impl Progress {
     }
 }
 
-/// The subscribers.
+/// A handle to the subscriber thread and its sockets.
 pub struct Swarm {
-    /// None when it stops.
+    /// The command channel, which is `None` during shutdown.
     commands: Option<mpsc::Sender<Command>>,
     wake: UnixStream,
     progress: Arc<Progress>,
@@ -185,7 +189,7 @@ impl Swarm {
         })
     }
 
-    /// Opens sockets, at most `pending_max` at the same time, and waits until all are live.
+    /// Opens sockets, at most `pending_max` concurrently, and waits until all are live.
     pub async fn open(
         &self,
         script: &Script,
@@ -202,7 +206,7 @@ impl Swarm {
         .await
     }
 
-    /// Begins the script's subscriptions on every socket, on at most `pending_max` at the same time.
+    /// Starts the script's subscriptions on every socket, on at most `pending_max` sockets concurrently.
     pub async fn subscribe(&self, script: &Script, pending_max: usize) -> Result<Opened, Failure> {
         let script = script.clone();
         self.command(|reply| Command::Subscribe {
@@ -213,32 +217,32 @@ impl Swarm {
         .await
     }
 
-    /// What came since the last call.
+    /// Returns the messages received since the last call.
     pub async fn take(&self) -> Result<Received, Failure> {
         self.command(Command::Take).await
     }
 
-    /// Ends every socket.
+    /// Closes every socket.
     pub async fn close(&self) -> Result<(), Failure> {
         self.command(Command::Close).await
     }
 
-    /// Says how many more changes [`reached`](Self::reached) waits for.
+    /// Sets how many more changes `wait_for_expected` waits for.
     pub fn expect(&self, changes: u64) {
         self.expect_until(self.arrived() + changes);
     }
 
-    /// Says how many changes since the start [`reached`](Self::reached) waits for.
+    /// Sets the total number of changes that `wait_for_expected` waits for.
     pub fn expect_until(&self, changes: u64) {
         self.progress.awaited.store(changes, Ordering::SeqCst);
     }
 
-    /// Changes since the start.
+    /// Returns the total number of changes received.
     pub fn arrived(&self) -> u64 {
         self.progress.arrived.load(Ordering::SeqCst)
     }
 
-    /// Waits until the expected changes have arrived, and says when the last of them did.
+    /// Waits until the expected changes have arrived, and returns the arrival time of the last one.
     pub async fn reached(&self) -> Result<u64, Failure> {
         loop {
             self.progress.check()?;
@@ -251,7 +255,7 @@ impl Swarm {
             }
             tokio::time::timeout(PATIENCE, self.progress.notify.notified())
                 .await
-                .map_err(|_| format!("{arrived} changes instead of {awaited} arrived"))?;
+                .map_err(|_| format!("timed out after receiving {arrived} of {awaited} changes"))?;
         }
     }
 
@@ -267,7 +271,7 @@ impl Swarm {
                 .progress
                 .check()
                 .and(Err("the subscribers stopped".into())),
-            Err(_) => Err("the subscribers are not where they should be in time".into()),
+            Err(_) => Err("timed out waiting for the subscribers".into()),
         }
     }
 }

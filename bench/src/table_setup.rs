@@ -1,4 +1,4 @@
-//! The tables of the scenarios over HTTP, and their rows.
+//! Creates and fills the tables for the HTTP scenarios.
 
 use serde_json::{Value as Json, json};
 
@@ -6,20 +6,20 @@ use crate::Failure;
 use crate::http_client::Client;
 use crate::row_marker::TEXT;
 
-/// Rows of one request of a load.
+/// Number of rows per request in a bulk load.
 const LOAD_ROWS: u64 = 1_000;
 
-/// The last [`PAGE`](crate::peer::PAGE) messages of a conversation.
+/// Selects the latest [`PAGE`](crate::peer::PAGE) messages of a conversation.
 pub const PAGE_OF_CHAT: &str =
     "SELECT * FROM bench.chat WHERE conversation_id = $1 ORDER BY id DESC LIMIT 50";
 
-/// Inserts rows of messages.
+/// Returns an INSERT statement for `rows` messages.
 pub fn insert_of(table: &str, rows: u64) -> String {
     let values = values(rows, 4);
     format!("INSERT INTO {table} (id, conversation_id, author, body) {values}")
 }
 
-/// `VALUES` with a parameter for each cell.
+/// Returns a `VALUES` clause with one parameter per value.
 pub fn values(rows: u64, columns: u64) -> String {
     let row = |row| {
         let cells = (1..=columns).map(|column| format!("${}", row * columns + column));
@@ -48,12 +48,12 @@ pub async fn create_tables(root: &mut Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The cells of the n-th row.
+/// Returns the values of the n-th row.
 pub fn message(n: u64) -> [Json; 4] {
     message_in(n, 100)
 }
 
-/// The same where there are so many conversations.
+/// Returns the values of the n-th row, for a given number of conversations.
 pub fn message_in(n: u64, conversations: u64) -> [Json; 4] {
     [
         n.to_string().into(),
@@ -63,7 +63,7 @@ pub fn message_in(n: u64, conversations: u64) -> [Json; 4] {
     ]
 }
 
-/// Fills an empty table with the rows from 0 on.
+/// Fills an empty table with rows numbered from 0.
 pub async fn load_rows(
     root: &mut Client,
     table: &str,
@@ -84,7 +84,7 @@ pub async fn load_rows(
     Ok(())
 }
 
-/// A table must have as many rows as were put there.
+/// Checks that a table has the expected number of rows.
 pub async fn check_rows(root: &mut Client, table: &str, rows: u64) -> Result<(), Failure> {
     let sql = format!("SELECT count(*) FROM {table}");
     let answer = root.sql(&sql, json!([])).await?;

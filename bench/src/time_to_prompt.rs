@@ -1,4 +1,4 @@
-//! How long a program takes to its first prompt, in a terminal of its own.
+//! Measures how long a command takes to show its first prompt in a pseudoterminal.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use crate::Failure;
 use crate::row_marker::find;
 
-/// A program asks for the place of its cursor, and waits for the answer.
+/// The cursor position query. The line editor sends it and blocks until it gets a reply.
 const WHERE_IS_THE_CURSOR: &[u8] = b"\x1b[6n";
 const AT_THE_TOP: &[u8] = b"\x1b[1;1R";
 
-/// No program takes this long on any machine.
+/// Timeout for the prompt, generous enough for any machine.
 const PATIENCE_MS: libc::c_int = 60_000;
 
-/// From the start of the process until it has written `prompt`.
+/// Returns the time from starting the process until it has written `prompt`.
 pub fn time_to(prompt: &str, mut command: Command) -> Result<Duration, Failure> {
     let (mut terminal, inside) = terminal()?;
     command
@@ -25,7 +25,8 @@ pub fn time_to(prompt: &str, mut command: Command) -> Result<Duration, Failure> 
         .stdin(inside.try_clone()?)
         .stdout(inside.try_clone()?)
         .stderr(inside);
-    // SAFETY: both calls may be made between fork and exec: they make the terminal that of a new session.
+    // SAFETY: both calls are safe between fork and exec. They start a new session with this terminal as its controlling
+    // terminal.
     unsafe {
         command.pre_exec(|| {
             if libc::setsid() < 0 || libc::ioctl(0, libc::TIOCSCTTY, 0) < 0 {
@@ -36,7 +37,7 @@ pub fn time_to(prompt: &str, mut command: Command) -> Result<Duration, Failure> 
     }
     let begun = Instant::now();
     let mut child = command.spawn()?;
-    // It would keep the terminal open after the program's end.
+    // The command holds descriptors that would keep the terminal open after the process exits.
     drop(command);
     let seen = wait_for(prompt, &mut terminal);
     let elapsed = begun.elapsed();
@@ -54,9 +55,9 @@ fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
             events: libc::POLLIN,
             revents: 0,
         };
-        // SAFETY: the call reads and writes the one structure that it is given.
+        // SAFETY: the pointer refers to exactly one valid `pollfd`.
         let readable = unsafe { libc::poll(&raw mut ready, 1, PATIENCE_MS) } == 1;
-        // An error too says that nobody has the terminal open any more.
+        // A read error also means that the process has closed the terminal.
         let bytes = if readable {
             terminal.read(&mut buffer).unwrap_or_default()
         } else {
@@ -64,7 +65,7 @@ fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
         };
         if bytes == 0 {
             let text = String::from_utf8_lossy(&screen);
-            return Err(format!("no prompt came: {text}").into());
+            return Err(format!("no prompt appeared: {text}").into());
         }
         if find(&buffer[..bytes], WHERE_IS_THE_CURSOR).is_some() {
             terminal.write_all(AT_THE_TOP)?;
@@ -74,7 +75,7 @@ fn wait_for(prompt: &str, terminal: &mut File) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A terminal: the side that a person has, and the side that a program has.
+/// Opens a pseudoterminal and returns its master and slave sides.
 fn terminal() -> Result<(File, OwnedFd), Failure> {
     let (mut outside, mut inside) = (0, 0);
     let size = libc::winsize {
@@ -83,7 +84,7 @@ fn terminal() -> Result<(File, OwnedFd), Failure> {
         ws_xpixel: 0,
         ws_ypixel: 0,
     };
-    // SAFETY: the places are there, and a null pointer stands for a name and settings that nobody asks for.
+    // SAFETY: the output pointers are valid, and the name and the settings may be null.
     let made = unsafe {
         libc::openpty(
             &raw mut outside,
@@ -96,6 +97,6 @@ fn terminal() -> Result<(File, OwnedFd), Failure> {
     if made != 0 {
         return Err(std::io::Error::last_os_error().into());
     }
-    // SAFETY: the call made both, and nobody else has them.
+    // SAFETY: the call just created both descriptors, and they have no other owner.
     Ok(unsafe { (File::from_raw_fd(outside), OwnedFd::from_raw_fd(inside)) })
 }

@@ -1,4 +1,4 @@
-//! One WebSocket that runs statements by `query`.
+//! A WebSocket client that runs statements as `query` messages.
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -7,19 +7,19 @@ use crate::Failure;
 use crate::row_marker::{find, leading_number};
 use crate::websocket_frame::{self, Side};
 
-/// How an answer begins, up to the digits of its id.
+/// The prefix of a response, up to the digits of its id.
 pub const ANSWER: &str = r#"{"type":"query_result","id":""#;
 
-/// How a question begins, up to the digits of its id.
+/// The prefix of a request, up to the digits of its id.
 pub const QUESTION: &str = r#"{"type":"query","id":""#;
 
-/// Digits of an id.
+/// Number of digits in an id.
 pub const ID_DIGITS: usize = 4;
 
 /// An authenticated socket.
 pub struct Socket {
     stream: TcpStream,
-    /// Received bytes from `taken` on are still to be looked at.
+    /// The receive buffer. Bytes from `taken` on have not been processed yet.
     received: Vec<u8>,
     taken: usize,
     out: Vec<u8>,
@@ -56,7 +56,7 @@ impl Socket {
         }
     }
 
-    /// Puts a statement by. `tail` is what follows the id in the message: its SQL and parameters.
+    /// Buffers a statement. `tail` is the part of the message after the id: the SQL and its parameters.
     pub fn ask(&mut self, id: usize, tail: &str) {
         let message = format!("{QUESTION}{id:0ID_DIGITS$}\",{tail}}}");
         websocket_frame::append(
@@ -67,14 +67,14 @@ impl Socket {
         );
     }
 
-    /// Sends what was put by.
+    /// Sends the buffered messages.
     pub async fn flush(&mut self) -> Result<(), Failure> {
         self.stream.write_all(&self.out).await?;
         self.out.clear();
         Ok(())
     }
 
-    /// The ids of the answers that came, at least one. Each must be a success.
+    /// Waits for at least one response and collects the ids of all that have arrived. Fails if a statement failed.
     pub async fn answers(&mut self, ids: &mut Vec<usize>) -> Result<(), Failure> {
         ids.clear();
         loop {
@@ -83,7 +83,7 @@ impl Socket {
                     .strip_prefix(ANSWER.as_bytes())
                     .and_then(leading_number)
                     .filter(|_| find(message, br#""status":"success""#).is_some())
-                    .ok_or_else(|| format!("refused: {}", String::from_utf8_lossy(message)))?;
+                    .ok_or_else(|| format!("statement failed: {}", String::from_utf8_lossy(message)))?;
                 ids.push(usize::try_from(id)?);
             }
             if !ids.is_empty() {
@@ -100,7 +100,7 @@ impl Socket {
         self.answers(&mut Vec::new()).await
     }
 
-    /// The next message, if it is there. Pings are answered with the next flush.
+    /// Returns the next message if it is fully buffered. Pongs are sent with the next flush.
     fn next(&mut self) -> Result<Option<&[u8]>, Failure> {
         while let Some(received) = websocket_frame::first(&self.received[self.taken..])? {
             let payload = self.taken + received.bytes - received.payload.len();
@@ -113,7 +113,7 @@ impl Socket {
                     websocket_frame::PONG,
                     &self.received[payload..self.taken],
                 ),
-                websocket_frame::CLOSE => return Err("the server closes the socket".into()),
+                websocket_frame::CLOSE => return Err("the server sent a close frame".into()),
                 _ => {}
             }
         }
@@ -124,7 +124,7 @@ impl Socket {
         self.received.drain(..self.taken);
         self.taken = 0;
         match self.stream.read_buf(&mut self.received).await? {
-            0 => Err("the server has closed the socket".into()),
+            0 => Err("the server closed the socket".into()),
             _ => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! WebSocket frames, as little of them as a client on loopback needs: no fragments, no extensions.
+//! Minimal WebSocket framing for a loopback client, without fragmentation or extensions.
 
 use crate::Failure;
 
@@ -7,7 +7,7 @@ pub const CLOSE: u8 = 8;
 pub const PING: u8 = 9;
 pub const PONG: u8 = 10;
 
-/// A request for `/v1/ws` with this `Authorization`, in the protocol of this generation.
+/// Builds an upgrade request for `/v1/ws` that enables the current protocol features.
 pub fn upgrade(authorization: &str) -> String {
     format!(
         "GET /v1/ws?serialization=json&compression=none&features=resync,pong,seq HTTP/1.1\r\n\
@@ -16,7 +16,7 @@ pub fn upgrade(authorization: &str) -> String {
     )
 }
 
-/// Bytes of the head of the answer to an upgrade, once they are all there.
+/// Returns the length of the upgrade response's header, once it is complete.
 pub fn upgraded(received: &[u8]) -> Result<Option<usize>, Failure> {
     const END: &[u8; 4] = b"\r\n\r\n";
     let Some(end) = received.windows(END.len()).position(|four| four == END) else {
@@ -25,18 +25,18 @@ pub fn upgraded(received: &[u8]) -> Result<Option<usize>, Failure> {
     if received.starts_with(b"HTTP/1.1 101") {
         Ok(Some(end + END.len()))
     } else {
-        Err(format!("no upgrade: {}", String::from_utf8_lossy(received)).into())
+        Err(format!("the WebSocket upgrade failed: {}", String::from_utf8_lossy(received)).into())
     }
 }
 
-/// Who sends a frame: a client masks what it sends.
+/// The sender of a frame. Only a client masks its frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     Client,
     Server,
 }
 
-/// Appends a frame. The mask is zero, which the protocol allows and which leaves the payload as it is.
+/// Appends a frame. A client's mask is all zeros, which leaves the payload unchanged.
 pub fn append(out: &mut Vec<u8>, side: Side, opcode: u8, payload: &[u8]) {
     const FINAL: u8 = 0x80;
     let mask_bit = match side {
@@ -61,22 +61,22 @@ pub fn append(out: &mut Vec<u8>, side: Side, opcode: u8, payload: &[u8]) {
     out.extend_from_slice(payload);
 }
 
-/// A frame at the beginning of received bytes.
+/// A frame parsed from the start of a buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct Received<'a> {
     pub opcode: u8,
     pub payload: &'a [u8],
-    /// Bytes of all of it.
+    /// Total size of the frame, including its header.
     pub bytes: usize,
 }
 
-/// The first frame, once it is all there. A client's frame must have a mask of zeros.
+/// Parses the first frame, once it is complete. A client's frame must have an all-zero mask.
 pub fn first(received: &[u8]) -> Result<Option<Received<'_>>, Failure> {
     let [first, second, rest @ ..] = received else {
         return Ok(None);
     };
     if first & 0xf0 != 0x80 {
-        return Err(format!("a fragment or an extension in a frame: {first:#x}").into());
+        return Err(format!("unsupported fragment or extension in a frame: {first:#x}").into());
     }
     let extended = match second & 0x7f {
         126 => 2,

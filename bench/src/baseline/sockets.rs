@@ -1,5 +1,5 @@
-//! What any server of sockets can do at best: a process that writes bytes which it was given, with plain blocking calls,
-//! and decides nothing. Its clients cannot tell it from the server under test.
+//! The WebSocket baseline: a process that replays recorded bytes with plain blocking calls and has no other logic. Its
+//! clients cannot distinguish it from the server under test.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -15,27 +15,28 @@ use crate::server_process::{Process, free_port};
 use crate::websocket_client::{ANSWER, ID_DIGITS, QUESTION};
 use crate::websocket_frame;
 
-/// First argument that makes the program this process; two ports follow.
+/// The subcommand that runs this binary as the WebSocket baseline. It takes two ports.
 pub const MODE: &str = "floor-sockets";
 
-/// Threads that accept.
+/// Number of threads that accept connections.
 const ACCEPTORS: usize = 2;
 
-/// What the driver asks for.
+/// A command from the benchmark to the baseline process. Each command carries a byte payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// The bytes answer an upgrade.
+    /// Use the payload as the response to every upgrade request.
     AnswerUpgrade,
-    /// The bytes answer the first message; the socket is a subscriber then.
+    /// Use the payload as the response to a socket's first message, and treat that socket as a subscriber.
     AnswerSubscribe,
-    /// The bytes answer each message, with its id put in; the socket is no subscriber.
+    /// Use the payload as the response to every message, with the message's id filled in. The socket does not become a
+    /// subscriber.
     AnswerQuery,
-    /// Write the bytes to every subscriber, by this many threads.
+    /// Write the payload to every subscriber, using this many threads.
     WriteAll { threads: u32 },
-    /// Write the bytes to one subscriber.
+    /// Write the payload to one subscriber.
     WriteOne { index: u32 },
-    /// Close the connection of every subscriber: nobody here notices that a client has gone, and those that come and
-    /// go would use up the descriptors of the process.
+    /// Close every subscriber's connection. The baseline does not detect disconnects, so it would otherwise run out of
+    /// file descriptors.
     Forget,
 }
 
@@ -64,10 +65,10 @@ impl Order {
     }
 }
 
-/// Bytes before those of an order: kind, argument and length.
+/// Size of a command's header: kind, argument and payload length.
 const HEAD_BYTES: usize = 9;
 
-/// The process as the driver has it; ends when dropped.
+/// A handle to the baseline process, which is killed on drop.
 pub struct FloorSockets {
     process: Process,
     pub port: u16,
@@ -75,7 +76,7 @@ pub struct FloorSockets {
 }
 
 impl FloorSockets {
-    /// Starts it with what it answers.
+    /// Starts the process and configures its responses.
     pub async fn start(answers: &[(Order, &[u8])]) -> Result<Self, Failure> {
         let (port, control_port) = (free_port()?, free_port()?);
         let mut command = Command::new(std::env::current_exe()?);
@@ -94,7 +95,7 @@ impl FloorSockets {
         Ok(sockets)
     }
 
-    /// A way to give orders. Each has a thread of the process.
+    /// Opens a control connection. The process serves each one on its own thread.
     pub async fn control(&self) -> Result<Control, Failure> {
         let mut tries = 0;
         loop {
@@ -115,13 +116,13 @@ impl FloorSockets {
     }
 }
 
-/// Gives orders to the process.
+/// A connection for sending commands to the baseline process.
 pub struct Control {
     stream: tokio::net::TcpStream,
 }
 
 impl Control {
-    /// Returns when the order is done.
+    /// Sends a command and waits until it has been executed.
     pub async fn give(&mut self, order: Order, bytes: &[u8]) -> Result<(), Failure> {
         let (kind, argument) = order.encode();
         let mut message = vec![kind];
@@ -134,6 +135,7 @@ impl Control {
     }
 }
 
+/// The recorded responses that the baseline replays.
 #[derive(Clone, Default)]
 struct Answers {
     upgrade: Arc<[u8]>,
@@ -141,16 +143,17 @@ struct Answers {
     query: Option<Arc<[u8]>>,
 }
 
+/// State shared by the threads of the baseline process.
 #[derive(Default)]
 struct Shared {
     answers: Mutex<Answers>,
     subscribers: Mutex<Arc<Vec<Arc<TcpStream>>>>,
-    /// Accepted since the list of subscribers was last made.
+    /// Subscribers accepted since the list was last rebuilt.
     joined: Mutex<Vec<Arc<TcpStream>>>,
 }
 
 impl Shared {
-    /// Everybody. The list is shared, so that those who write do not wait for each other.
+    /// Returns all subscribers. The list is shared, so that writers do not block each other.
     fn subscribers(&self) -> Arc<Vec<Arc<TcpStream>>> {
         let mut subscribers = lock(&self.subscribers);
         let mut joined = lock(&self.joined);
@@ -167,7 +170,7 @@ impl Shared {
     }
 }
 
-/// The process.
+/// Runs the baseline process.
 pub fn serve(port: u16, control_port: u16) -> Result<(), Failure> {
     let shared = Arc::new(Shared::default());
     let listener = TcpListener::bind(("127.0.0.1", port))?;
@@ -177,12 +180,12 @@ pub fn serve(port: u16, control_port: u16) -> Result<(), Failure> {
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 match stream {
-                    // A client that went away is no subscriber.
+                    // A client that disconnects during the handshake is ignored.
                     Ok(stream) => drop(admit(stream, &shared)),
                     Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
-                    // The clients are told at once instead of waiting for an answer.
+                    // Exit, so that clients fail immediately instead of waiting for a response.
                     Err(error) => {
-                        eprintln!("the floor cannot accept: {error}");
+                        eprintln!("the baseline cannot accept a connection: {error}");
                         std::process::exit(1);
                     }
                 }
@@ -216,18 +219,19 @@ fn admit(mut stream: TcpStream, shared: &Shared) -> std::io::Result<()> {
     if stream.read(&mut buffer)? == 0 {
         return Ok(());
     }
-    // A subscriber before it is told so: the driver may order the first frame as soon as the client has the answer.
+    // Register the subscriber before responding, because the benchmark may request the first frame as soon as the
+    // client has the response.
     let stream = Arc::new(stream);
     lock(&shared.joined).push(Arc::clone(&stream));
     (&*stream).write_all(&answers.subscribe)
 }
 
-/// Answers each message with the same bytes but for its id.
+/// Responds to every message with the same bytes, changing only the id.
 fn answer_queries(mut stream: TcpStream, answer: &[u8]) -> Result<(), Failure> {
     let id_at = answer
         .windows(ANSWER.len())
         .position(|bytes| bytes == ANSWER.as_bytes())
-        .ok_or("the answer has no id")?
+        .ok_or("the response has no id")?
         + ANSWER.len();
     let mut buffer = vec![0; 64 * 1_024];
     let (mut received, mut out) = (Vec::new(), Vec::new());
@@ -243,7 +247,7 @@ fn answer_queries(mut stream: TcpStream, answer: &[u8]) -> Result<(), Failure> {
             let id = question
                 .payload
                 .get(QUESTION.len()..QUESTION.len() + ID_DIGITS)
-                .ok_or("the question has no id")?;
+                .ok_or("the request has no id")?;
             let begin = out.len() + id_at;
             out.extend_from_slice(answer);
             out[begin..begin + ID_DIGITS].copy_from_slice(id);
@@ -263,7 +267,7 @@ fn obey(mut stream: TcpStream, shared: &Shared) -> Result<(), Failure> {
         let argument = u32::from_be_bytes([a0, a1, a2, a3]);
         let mut bytes = vec![0; u32::from_be_bytes([l0, l1, l2, l3]) as usize];
         stream.read_exact(&mut bytes)?;
-        match Order::decode(kind, argument).ok_or("an unknown order")? {
+        match Order::decode(kind, argument).ok_or("unknown command")? {
             Order::AnswerUpgrade => lock(&shared.answers).upgrade = bytes.into(),
             Order::AnswerSubscribe => lock(&shared.answers).subscribe = bytes.into(),
             Order::AnswerQuery => lock(&shared.answers).query = Some(bytes.into()),

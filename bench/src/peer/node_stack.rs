@@ -1,4 +1,4 @@
-//! The stack: Node, PostgreSQL and `ws`, as people build it. The script is `stack.mjs`.
+//! The `stack` peer: a typical chat backend built on Node, PostgreSQL and `ws`. Its source is `stack.mjs`.
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -13,7 +13,7 @@ use crate::app_queries::{self, Everyday};
 use crate::http_client::Client;
 use crate::row_marker::{TEXT, count};
 
-/// The server's program, to be run by Node.
+/// Returns the backend's source code, for Node to run.
 pub fn script() -> String {
     include_str!("stack.mjs").replace(
         "const everyday = []",
@@ -21,7 +21,7 @@ pub fn script() -> String {
     )
 }
 
-/// A script that answers.
+/// A running instance of the backend.
 pub struct Stack {
     pub port: u16,
     pub node: u32,
@@ -37,7 +37,7 @@ impl Stack {
         let process = |name: &str| -> Result<u32, Failure> {
             let pid = processes[name].as_u64();
             let pid =
-                pid.ok_or_else(|| format!("it is not the script of this version: {processes}"))?;
+                pid.ok_or_else(|| format!("the peer runs another version of the script: {processes}"))?;
             Ok(u32::try_from(pid)?)
         };
         Ok(Self {
@@ -91,13 +91,13 @@ impl Stack {
         Ok(ids.map(str::to_owned).collect())
     }
 
-    /// Sends a row to everybody who reads the feed.
+    /// Inserts a row that is pushed to the feed's subscribers.
     pub async fn feed(client: &mut Client, row: Bytes) -> Result<(), Failure> {
         call(client, "POST", "/feed", row).await?;
         Ok(())
     }
 
-    /// Reads the last rows of a conversation of the feed.
+    /// Reads the latest rows of a conversation from the feed table.
     pub async fn page_of_feed(client: &mut Client, conversation: u64) -> Result<(), Failure> {
         call(
             client,
@@ -136,7 +136,7 @@ async fn call(
     }
 }
 
-/// The body of a row.
+/// Serializes a row as a request body.
 pub fn row(id: u64, conversation: u64, author: u64, body: &str) -> Bytes {
     json!({
         "id": id.to_string(),
@@ -148,7 +148,7 @@ pub fn row(id: u64, conversation: u64, author: u64, body: &str) -> Bytes {
     .into()
 }
 
-/// One connection.
+/// One client connection to the backend.
 pub struct StackWorker {
     client: Client,
     work: Work,
@@ -200,7 +200,7 @@ impl StackWorker {
             Ok(())
         } else {
             let answer = String::from_utf8_lossy(&answer);
-            Err(format!("{method} {path} was answered with {answer}").into())
+            Err(format!("{method} {path} returned an unexpected response: {answer}").into())
         }
     }
 }

@@ -1,4 +1,4 @@
-//! PostgreSQL by its own protocol, with prepared statements: as pgbench does it.
+//! The `postgres` peer. Like pgbench, it uses PostgreSQL's wire protocol with prepared statements.
 
 use std::fmt::Write as _;
 
@@ -21,7 +21,7 @@ const PAGE_OF: &str = "SELECT * FROM chat WHERE conversation_id = $1 ORDER BY id
 
 const SCHEMA: &str = "kalam_bench";
 
-/// A server that answers.
+/// A running PostgreSQL server.
 pub struct Postgres {
     pub config: String,
     pub postmaster: u32,
@@ -40,7 +40,7 @@ impl Postgres {
         };
         let fsync: String = client.query_one("SHOW fsync", &[]).await?.get(0);
         if fsync != "on" {
-            return Err("`fsync` is off: what it acknowledges is nowhere".into());
+            return Err("`fsync` is off, so acknowledged writes are not durable".into());
         }
         client
             .batch_execute(&format!(
@@ -57,7 +57,7 @@ impl Postgres {
                 TEXT.replace('\'', "''")
             );
             client.batch_execute(&insert).await?;
-            // Not in the transaction that several statements of one text are.
+            // Send VACUUM separately: a multi-statement query runs in a transaction, where VACUUM is not allowed.
             let vacuum = format!("VACUUM ANALYZE {SCHEMA}.{table}");
             client.batch_execute(&vacuum).await?;
         }
@@ -95,12 +95,12 @@ impl Postgres {
         })
     }
 
-    /// COPY of rows into a table that it empties.
+    /// Truncates the messages table and loads it with COPY.
     pub async fn copy(&self, rows: u64) -> Result<(), Failure> {
-        /// Rows that are sent together.
+        /// Number of rows sent per chunk.
         const CHUNK: u64 = 1_000;
         let client = connect(&self.config).await?;
-        // As relaxed as the server under test.
+        // Match the relaxed durability of the server under test.
         let settings = format!("SET synchronous_commit = off; TRUNCATE {SCHEMA}.messages");
         client.batch_execute(&settings).await?;
         let sql = format!(
@@ -161,7 +161,7 @@ fn ids(rows: &[Row]) -> Vec<String> {
 
 async fn connect(config: &str) -> Result<Client, Failure> {
     let (client, connection) = tokio_postgres::connect(config, NoTls).await?;
-    // It ends with its client, which gets the error.
+    // The task exits when the client is dropped. Connection errors surface through the client.
     tokio::spawn(connection);
     Ok(client)
 }
@@ -170,7 +170,7 @@ fn insert(table: &str) -> String {
     format!("INSERT INTO {table} (id, conversation_id, author, body) VALUES ($1, $2, $3, $4)")
 }
 
-/// One connection.
+/// One client connection to PostgreSQL.
 pub struct PostgresWorker {
     client: Client,
     prepared: Vec<Statement>,
@@ -225,7 +225,7 @@ impl PostgresWorker {
         if rows.len() as u64 == expected {
             Ok(rows)
         } else {
-            Err(format!("an answer has {} rows instead of {expected}", rows.len()).into())
+            Err(format!("a result has {} rows instead of {expected}", rows.len()).into())
         }
     }
 

@@ -1,4 +1,4 @@
-//! Redis as far as messages go: PUBLISH to a channel, and one subscriber, in RESP 2.
+//! The `redis` peer, for publish/subscribe only: one publisher and one subscriber, using RESP 2.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,10 @@ use crate::row_marker::{Marker, find, leading_number, now_ns};
 
 const CHANNEL: &str = "kalam-bench";
 
-/// Pause after a round, so that rounds meet an idle server.
+/// Pause after each round, so that every round starts on an idle server.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// A server that answers.
+/// A running Redis server.
 pub struct Redis {
     port: u16,
     pub process: u32,
@@ -36,7 +36,7 @@ impl Redis {
         })
     }
 
-    /// Time from PUBLISH to the arrival of the message, in µs.
+    /// Records the time from PUBLISH until the message arrives, in µs.
     pub async fn rounds(
         &self,
         duration: Duration,
@@ -74,6 +74,7 @@ impl Redis {
     }
 }
 
+/// A minimal RESP 2 connection.
 struct Connection {
     stream: TcpStream,
 }
@@ -93,7 +94,7 @@ impl Connection {
         Ok(self.stream.write_all(command.as_bytes()).await?)
     }
 
-    /// Reads until `is_whole` says that the answer is there.
+    /// Reads until the predicate reports a complete response.
     async fn read_until(&mut self, is_whole: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>, Failure> {
         let mut answer = Vec::new();
         while !is_whole(&answer) {

@@ -1,11 +1,11 @@
-// The peer called `stack` of `kalam bench`: a chat backend of Node, PostgreSQL and ws, as people build it.
-// Prepared statements, pools, TCP_NODELAY; rows reach subscribers by LISTEN and NOTIFY.
+// The `stack` peer of `kalam bench`: a typical chat backend built on Node, PostgreSQL and ws.
+// It uses prepared statements, connection pools and TCP_NODELAY, and pushes rows with LISTEN and NOTIFY.
 //
 //   npm install pg ws
 //   kalam bench stack-script > stack.mjs
 //   DATABASE_URL=postgres://postgres@127.0.0.1/postgres PORT=3000 node stack.mjs
 //
-// Everything is kept in a schema of its own, `kalam_bench_stack`, which each start empties.
+// All data is stored in the schema `kalam_bench_stack`, which is emptied on every start.
 import { createServer } from "node:http";
 import pg from "pg";
 import { WebSocketServer } from "ws";
@@ -89,7 +89,8 @@ async function fill({ rows, conversations, body }) {
   return { node: process.pid, backend: found[0].pid };
 }
 
-// Queries and tables whose SQL is the same for all. `kalam bench stack-script` writes them in.
+// The application queries and their tables, with the same SQL as for KalamDB. `kalam bench stack-script` fills in this
+// list.
 const everyday = [];
 const everydayOf = (name) => everyday.find(({ scenario }) => scenario === name);
 
@@ -103,11 +104,11 @@ async function setUp({ tables, fill, reads }, { last, groups }) {
   return {};
 }
 
-// Sockets by the conversation that they read, and those that read everything.
+// Sockets, keyed by the conversation that they subscribe to. One key stands for all conversations.
 const everything = "everything";
 const subscribers = new Map();
 
-// What a request asks for. The last part of a path may be an id.
+// Handles a request and returns the response body. The last path segment may be an id.
 async function answer(method, url, body) {
   const [, table, id, ...values] = url.pathname.split("/");
   switch (`${method} ${table}`) {
@@ -192,7 +193,7 @@ const server = createServer(async (request, response) => {
 });
 server.on("connection", (socket) => socket.setNoDelay(true));
 
-// A socket says what it reads, and gets each row of it from then on.
+// A socket subscribes to a conversation, and then receives each new row of that conversation.
 new WebSocketServer({ server, perMessageDeflate: false }).on(
   "connection",
   (socket) => {

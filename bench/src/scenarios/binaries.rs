@@ -1,4 +1,4 @@
-//! The programs themselves: L1, how long the shell takes, and I3, how large the binaries are.
+//! L1 measures the start-up time of the shell, and I3 the size of the binaries.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::run_plan::Plan;
 use crate::server_process::{PASSWORD, ServerProcess};
 use crate::time_to_prompt;
 
-/// Runs of a program that are not counted.
+/// Number of initial runs that are not measured.
 const WARM_UP: usize = 2;
 
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
@@ -92,7 +92,7 @@ async fn shell(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Debian's `psql` is a script that looks for this one, which takes longer than the program itself.
+/// Finds the real `psql` binary. On Debian, `psql` is a wrapper script that takes longer than the binary itself.
 fn psql_program() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql");
     let programs = versions.into_iter().flatten().flatten();
@@ -109,7 +109,7 @@ fn is_there(program: &Path) -> bool {
     command.status().is_ok()
 }
 
-/// Something that says how long it took.
+/// A named command that returns its own running time.
 struct Timed<'a> {
     name: &'a str,
     run: Box<dyn FnMut() -> Result<Duration, Failure> + 'a>,
@@ -117,7 +117,7 @@ struct Timed<'a> {
 
 impl<'a> Timed<'a> {
     fn to_its_end(name: &'a str, mut command: Command) -> Self {
-        // In a group of its own: Ctrl-C ends the run, not the program that is timed.
+        // Use a separate process group, so that Ctrl-C stops the benchmark and not the timed command.
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -128,7 +128,7 @@ impl<'a> Timed<'a> {
             if status.success() {
                 Ok(begun.elapsed())
             } else {
-                Err(format!("{name} ended with {status}").into())
+                Err(format!("{name} failed with {status}").into())
             }
         };
         Self {
@@ -138,7 +138,7 @@ impl<'a> Timed<'a> {
     }
 }
 
-/// Ours and, where there is one, what others use: one run each until the time is over.
+/// Alternates between `kalam` and the equivalent `psql` command, if there is one, until the time is up.
 async fn in_turns(plan: &Plan, ours: Timed<'_>, others: Option<Timed<'_>>) -> Result<(), Failure> {
     let mut all = Vec::new();
     for timed in [Some(ours), others].into_iter().flatten() {
@@ -154,7 +154,7 @@ async fn in_turns(plan: &Plan, ours: Timed<'_>, others: Option<Timed<'_>>) -> Re
                 times.record(micros(elapsed))?;
             }
         }
-        // Nothing above waits, and Ctrl-C is heard only between two things that do.
+        // The code above never yields, and Ctrl-C is only noticed at an await point.
         tokio::task::yield_now().await;
     }
     let measured = |(timed, times): &(Timed<'_>, Histogram<u64>)| {

@@ -1,4 +1,4 @@
-//! Many rows: W5 loads them in bulk, D1 says what they take on disk, W6 changes them.
+//! W5 measures bulk loading, D1 the disk usage per row, and W6 updates and deletes.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -30,7 +30,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     create_tables(&mut root).await?;
     bulk(plan, &server, &mut root).await?;
     if plan.wants("D1") {
-        // The next start writes to files what was in the log alone.
+        // A restart flushes the write-ahead log to data files.
         drop(server);
         server = start().await?;
         root = Client::sign_in(server.port).await?;
@@ -45,14 +45,14 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Loads the large table, which is W5, and has those peers load that know a way for rows in bulk.
+/// Runs W5: bulk-loads the large table, and does the same on the peers that support bulk loading.
 async fn bulk(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
     let (begun, cpu) = (Instant::now(), server.cpu()?);
     load_rows(root, "bench.big", plan.rows, message).await?;
     let (elapsed, cpu) = (begun.elapsed(), server.cpu()? - cpu);
     check_rows(root, "bench.big", plan.rows).await?;
     let memory = server.memory_mib()?;
-    // Compaction of what was loaded is no work of what comes next, be it a peer's.
+    // Wait for compaction, so that it does not affect the next measurement or a peer.
     server.settle().await?;
     if !plan.wants("W5") {
         return Ok(());
@@ -124,7 +124,7 @@ async fn changes(plan: &Plan, server: &ServerProcess, root: &Client) -> Result<(
             Work::UpdateRange,
             range,
         ),
-        // The last one: the rows that the others change are gone after it.
+        // This workload must run last, because it deletes the rows that the others update.
         (
             "INSERT and DELETE by key, 32 clients",
             CLIENTS,

@@ -1,4 +1,4 @@
-//! The scenarios with live queries: what they have in common.
+//! Runs the live query scenarios, and provides their shared server setup.
 
 mod chat;
 mod connection_setup;
@@ -26,13 +26,13 @@ use crate::run_plan::Plan;
 use crate::server_process::ServerProcess;
 use crate::subscribers::{MakeMessage, Opened, Script};
 
-/// Ours and the floor take turns, so that a machine that becomes slower does it to both.
+/// Number of times that KalamDB and the baseline alternate, so that a slowdown of the machine affects both equally.
 const TURNS: u32 = 2;
 
-/// Sockets that are on their way at the same time where nothing else is said: as fast as it goes, without a queue.
+/// Default number of sockets that connect concurrently: as fast as possible without building a queue.
 const PENDING_MAX: usize = 64;
 
-/// Of every table; the columns of its key follow.
+/// The column definitions of every table. The primary key's columns must be appended.
 const COLUMNS: &str = "id BIGINT, conversation_id BIGINT, author TEXT, body TEXT, \
      created_at TIMESTAMP DEFAULT NOW(), PRIMARY KEY";
 
@@ -69,18 +69,18 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The tables that are subscribed to.
+/// A table that the scenarios subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Table {
-    /// Everybody reads all of it.
+    /// A shared table that every user reads in full.
     Feed,
-    /// Everybody has rows of their own.
+    /// A user table, in which each user has private rows.
     Inbox,
-    /// Everybody reads and writes it, by conversation.
+    /// A shared table that every user reads and writes, by conversation.
     Chat,
-    /// Rooms that everybody reads and writes.
+    /// Chat rooms without row-level security.
     Open,
-    /// The same for their members only.
+    /// Chat rooms that only their members can read and write.
     Private,
 }
 
@@ -106,7 +106,7 @@ impl Table {
     }
 }
 
-/// Parameters of a row that is sent to whom it is for at this moment.
+/// Returns the INSERT parameters for a row that carries `marker`.
 fn row(id: u64, marker: Marker) -> serde_json::Value {
     json!([
         id.to_string(),
@@ -116,7 +116,7 @@ fn row(id: u64, marker: Marker) -> serde_json::Value {
     ])
 }
 
-/// Numbers that no row has yet.
+/// A shared counter of unused row ids.
 #[derive(Clone, Default)]
 struct Ids(Arc<AtomicU64>);
 
@@ -130,21 +130,21 @@ impl Ids {
     }
 }
 
-/// A server with the tables.
+/// A running server with the tables of the live query scenarios.
 struct Stage {
     server: ServerProcess,
     root: Client,
     accounts: Accounts,
     ids: Ids,
-    /// Removed when the server has ended.
+    /// The data directory. It is the last field, so that it is removed after the server has exited.
     _folder: TempDir,
 }
 
 impl Stage {
     async fn start(plan: &Plan) -> Result<Self, Failure> {
-        // As many descriptors as a process may have here.
+        // The highest number of file descriptors that the benchmark expects a process to have.
         const CONNECTIONS_MAX: &str = "20000";
-        // More than one scenario puts on a socket.
+        // More than any scenario opens on one socket.
         const SUBSCRIPTIONS_MAX: &str = "1000000";
         let folder = plan.data_folder()?;
         let settings = [
@@ -177,7 +177,7 @@ impl Stage {
         })
     }
 
-    /// What sockets say that belong to as many users.
+    /// Creates `users` accounts and returns the script for their sockets.
     async fn script(
         &mut self,
         users: usize,
@@ -193,12 +193,12 @@ impl Stage {
         })
     }
 
-    /// A fresh connection: the server closes those that say nothing for long.
+    /// Opens a new connection, because the server closes connections that are idle for too long.
     async fn client(&self) -> Result<Client, Failure> {
         self.root.another(self.server.port).await
     }
 
-    /// Rows of the feed by one request each.
+    /// Inserts rows into the feed table, one per request.
     async fn insert(&self, rows: u64, target: u64) -> Result<(), Failure> {
         let mut client = self.client().await?;
         for _ in 0..rows {
@@ -218,7 +218,7 @@ fn row_body(table: Table, id: u64, marker: Marker) -> Bytes {
     body(table.insert(), row(id, marker))
 }
 
-/// What the floor answers so that its clients take it for the server that gave these answers.
+/// Returns the commands that make the baseline replay the responses recorded from the real server.
 fn floor_answers(opened: &Opened) -> [(Order, &[u8]); 2] {
     let [upgrade, subscribe] = &opened.answers;
     [

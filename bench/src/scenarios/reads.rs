@@ -1,4 +1,5 @@
-//! Reads over HTTP: R1 by key, R2 the end of a conversation, R4 many rows, R5 to R7 through indexes, G1 groups.
+//! Reads over HTTP: by key (R1), a conversation's latest rows (R2), large results (R4), through indexes (R5 to R7) and
+//! GROUP BY (G1).
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// R4 beside the peers, and R5 to R7, each with a server of its own.
+/// Runs the application queries (R4 to R7) and compares them with the peers. Each query gets a fresh server.
 pub async fn everyday(plan: &Plan) -> Result<(), Failure> {
     for query in app_queries::ALL
         .iter()
@@ -67,13 +68,13 @@ pub async fn everyday(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// R1: rows by their key, the same ones as the peers have.
+/// Runs R1: lookups by primary key, on the same rows that the peers have.
 async fn by_key(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
     const SELECT: &str = "SELECT * FROM bench.big WHERE id = $1";
     let rows = plan.rows;
     load_rows(root, "bench.big", rows, message).await?;
     same_row(plan, root, rows - 1).await?;
-    // Compaction of what was loaded is no work of the reads.
+    // Wait for compaction, so that it does not affect the reads.
     server.settle().await?;
     for clients in [1, 32] {
         let contest = Contest {
@@ -91,7 +92,7 @@ async fn by_key(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Resul
     Ok(())
 }
 
-/// What is compared must be the same.
+/// Checks that KalamDB and the peers return the same row.
 async fn same_row(plan: &Plan, root: &mut Client, id: u64) -> Result<(), Failure> {
     let sql = "SELECT conversation_id, author, body FROM bench.big WHERE id = $1";
     let answer = root.sql(sql, json!([id.to_string()])).await?;
@@ -100,13 +101,13 @@ async fn same_row(plan: &Plan, root: &mut Client, id: u64) -> Result<(), Failure
         if let Some(theirs) = peer.row(id).await?
             && *ours != json!(theirs)
         {
-            return Err(format!("{} has {theirs:?} where {ours} is", peer.name()).into());
+            return Err(format!("{} returned {theirs:?}, but KalamDB returned {ours}", peer.name()).into());
         }
     }
     Ok(())
 }
 
-/// R2: the last messages of a conversation, which the primary key has together.
+/// Runs R2: the latest messages of a conversation, which are adjacent in primary key order.
 async fn last_of_conversation(
     plan: &Plan,
     server: &ServerProcess,
@@ -143,13 +144,13 @@ fn same_ids(answer: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(
     let ours: Vec<&Json> = rows.into_iter().flatten().map(|row| &row[0]).collect();
     match theirs {
         Some(theirs) if json!(ours) != json!(theirs) => {
-            Err(format!("{} has {theirs:?} where {ours:?} is", peer.name()).into())
+            Err(format!("{} returned {theirs:?}, but KalamDB returned {ours:?}", peer.name()).into())
         }
         _ => Ok(()),
     }
 }
 
-/// R4: 200 and 10,000 rows; G1: GROUP BY over 10,000 hot rows.
+/// Runs R4 (200 and 10,000 rows) and G1 (GROUP BY over 10,000 rows in the hot tier).
 async fn scans(plan: &Plan, server: &ServerProcess, root: &mut Client) -> Result<(), Failure> {
     load_rows(root, "bench.ten", 10_000, message).await?;
     const FEW: &str = "SELECT * FROM bench.ten LIMIT 200";

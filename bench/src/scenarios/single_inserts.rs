@@ -1,4 +1,5 @@
-//! Inserts of one row over HTTP: W1, W8 with an index, and durable W3 and W4. Before them what a bare endpoint does with the same bytes.
+//! Single-row INSERTs over HTTP: relaxed (W1), with an index (W8) and durable (W3, W4). The HTTP baseline is measured
+//! first, with the same requests.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ fn insert(n: u64) -> Bytes {
     body(INSERT, message(n).to_vec().into())
 }
 
-/// Runs the wanted scenarios.
+/// Runs the selected scenarios.
 pub async fn run(plan: &Plan) -> Result<(), Failure> {
     if plan.wants_any(&["floor", "W1", "W3", "W4", "R1", "R2", "R4", "G1"]) {
         bare_endpoint(plan).await?;
@@ -69,7 +70,7 @@ async fn bare_endpoint(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// W1.
+/// Runs W1: INSERTs with relaxed durability.
 async fn relaxed(plan: &Plan) -> Result<(), Failure> {
     let folder = plan.data_folder()?;
     let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
@@ -88,7 +89,8 @@ async fn relaxed(plan: &Plan) -> Result<(), Failure> {
     contest.run(plan, &server, &root).await
 }
 
-/// W8: two servers in turns. What a turn leaves to compact counts as its processor time.
+/// Runs W8, alternating between a server with an index and one without. The CPU time includes the compaction that each
+/// run causes.
 async fn indexed(plan: &Plan) -> Result<(), Failure> {
     let mut sides = Vec::new();
     for index in [
@@ -144,7 +146,7 @@ async fn indexed(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One of the servers of W8.
+/// One of the two servers in W8.
 struct Side {
     server: ServerProcess,
     root: Client,
@@ -162,7 +164,7 @@ impl Side {
     }
 }
 
-/// W3 and W4: durable inserts.
+/// Runs W3 and W4: durable INSERTs.
 async fn synced(plan: &Plan) -> Result<(), Failure> {
     let folder = plan.data_folder()?;
     let server = ServerProcess::start(&plan.server, folder.path(), "sync").await?;
@@ -174,7 +176,7 @@ async fn synced(plan: &Plan) -> Result<(), Failure> {
                 scenario,
                 name: &format!("INSERT, sync, {}", counted(clients as u64, "client")),
                 clients,
-                // Apart from those of all others.
+                // Use an id range that no other measurement uses.
                 first: (clients as u64) << 40,
                 rows: 1,
                 work: Some(Work::Insert(Durability::Sync)),

@@ -1,4 +1,4 @@
-//! I1, how long a server takes to start, and I2, what it needs while nobody asks.
+//! I1 measures the server's start-up time, and I2 its memory and CPU usage while idle.
 
 use hdrhistogram::Histogram;
 use serde_json::json;
@@ -10,15 +10,15 @@ use crate::report::{Measurement, micros};
 use crate::run_plan::Plan;
 use crate::server_process::ServerProcess;
 
-/// Starts whose median counts.
+/// Number of starts from which the median is taken.
 const STARTS: usize = 5;
 
 const TABLES: usize = 1_000;
 
-/// Each is a change of its own: a million would take longer to make than everything else that is measured.
+/// Each user is a separate commit, so creating a million would take longer than the rest of the benchmark.
 const USERS_MAX: u64 = 10_000;
 
-/// What the server finds when it starts.
+/// The contents of the database at start-up.
 #[derive(Clone, Copy, Debug)]
 enum Contents {
     Nothing,
@@ -38,7 +38,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// I1: from the start of the process to its first answer.
+/// Runs I1: the time from starting the process until its first response.
 async fn start(plan: &Plan, contents: Contents) -> Result<(), Failure> {
     let folder = plan.data_folder()?;
     let start = || ServerProcess::start(&plan.server, folder.path(), "relaxed");
@@ -56,7 +56,7 @@ async fn start(plan: &Plan, contents: Contents) -> Result<(), Failure> {
             (format!("{users} users"), "start with users [ms]")
         }
     };
-    // The first start writes to files what was in the log alone.
+    // The first restart flushes the write-ahead log to data files, so it is not measured.
     drop(server);
     server = start().await?;
     let mut times = Histogram::new(3)?;
@@ -85,7 +85,7 @@ async fn create_empty_tables(root: &mut Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// I2: an empty server that nobody asks.
+/// Runs I2: an empty server that receives no requests.
 async fn idle(plan: &Plan) -> Result<(), Failure> {
     let folder = plan.data_folder()?;
     let server = ServerProcess::start(&plan.server, folder.path(), "sync").await?;

@@ -1,4 +1,4 @@
-//! W7: rows that expire while others come.
+//! W7: INSERTs into a STREAM table while older rows expire.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,10 +14,10 @@ use crate::run_plan::Plan;
 use crate::server_process::ServerProcess;
 use crate::table_setup::{create_tables, values};
 
-/// Rows of a batch.
+/// Number of rows per batch.
 const BATCH: u64 = 100;
 
-/// What the server occupies.
+/// The server's memory and disk usage.
 struct Size {
     memory_mib: f64,
     disk_mib: f64,
@@ -28,7 +28,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     let server = ServerProcess::start(&plan.server, folder.path(), "relaxed").await?;
     let mut root = Client::sign_in(server.port).await?;
     create_tables(&mut root).await?;
-    // Each measurement lasts for several of them.
+    // Choose the TTL so that each measurement spans several TTLs.
     let ttl = (plan.duration / 3).clamp(Duration::from_secs(1), Duration::from_secs(5));
     let sql = format!(
         "CREATE TABLE bench.events (sensor TEXT, reading DOUBLE) WITH (TYPE='STREAM', TTL_SECONDS={})",

@@ -1,4 +1,4 @@
-//! One subscriber as a state machine: bytes come in, bytes to send are put by.
+//! The state machine of one subscriber: it parses received bytes and buffers outgoing ones.
 
 use std::io::{ErrorKind, Write as _};
 use std::net::TcpStream;
@@ -11,20 +11,20 @@ use crate::Failure;
 use crate::row_marker::{Marker, count, find, leading_number, now_ns};
 use crate::websocket_frame::{self, Side};
 
-/// Beginnings of messages, as the server writes them.
+/// Message prefixes, exactly as the server serializes them.
 const CHANGE: &[u8] = br#"{"type":"change","subscription_id":""#;
 const ACK: &[u8] = br#"{"type":"subscription_ack","#;
 const BATCH: &[u8] = br#"{"type":"initial_data_batch","#;
 const AUTHENTICATED: &[u8] = br#"{"type":"auth_success","#;
 const CONTROL: &[u8] = br#""batch_control":"#;
 
-/// The last of a batch's bytes, in which its `batch_control` stands.
+/// Number of bytes at the end of a batch that are searched for `batch_control`.
 const CONTROL_BYTES_MAX: usize = 256;
 
-/// Capacity that an idle connection keeps.
+/// The largest buffer capacity that an idle connection keeps.
 const KEPT_BYTES: usize = 1_024;
 
-/// How far a connection is.
+/// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     Connecting,
@@ -34,7 +34,7 @@ pub enum Phase {
     Live,
 }
 
-/// What all connections together received.
+/// Totals over all connections.
 pub struct Tally {
     pub latency: Histogram<u64>,
     pub rows: u64,
@@ -55,15 +55,15 @@ impl Tally {
     }
 }
 
-/// One socket.
+/// One subscriber's WebSocket.
 pub struct Connection {
     pub stream: TcpStream,
     pub phase: Phase,
     pub begun_ns: u64,
     pub changes: u32,
-    /// The beginning of a frame whose rest has not come.
+    /// The start of a frame that has not been fully received.
     held: Vec<u8>,
-    /// What the socket has not taken yet.
+    /// Outgoing bytes that the socket has not accepted yet.
     out: Vec<u8>,
 }
 
@@ -97,7 +97,7 @@ impl Connection {
         self.flush()
     }
 
-    /// Sends as much as the socket takes. It becomes writable when it takes more.
+    /// Writes as much as the socket accepts. A writable event signals when it accepts more.
     pub fn flush(&mut self) -> Result<(), Failure> {
         let mut sent = 0;
         while sent < self.out.len() {
@@ -105,7 +105,7 @@ impl Connection {
                 Ok(bytes) => sent += bytes,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(format!("a socket cannot be written: {error}").into()),
+                Err(error) => return Err(format!("cannot write to a socket: {error}").into()),
             }
         }
         self.out.drain(..sent);
@@ -115,7 +115,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes in what came.
+    /// Processes received bytes.
     pub fn receive(
         &mut self,
         bytes: &[u8],
@@ -137,7 +137,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Handles what is complete and says how many bytes that was.
+    /// Handles all complete frames and returns the number of bytes consumed.
     fn frames(
         &mut self,
         bytes: &[u8],
@@ -175,7 +175,7 @@ impl Connection {
                 }
                 opcode => {
                     let text = String::from_utf8_lossy(received.payload);
-                    return Err(format!("a frame of kind {opcode}: {text}").into());
+                    return Err(format!("unexpected frame with opcode {opcode}: {text}").into());
                 }
             }
             taken += received.bytes;
@@ -195,7 +195,7 @@ impl Connection {
             let id = &message[CHANGE.len()..];
             if id.starts_with(b"k") && leading_number(&id[1..]) != Some(marker.target) {
                 let text = String::from_utf8_lossy(message);
-                return Err(format!("a change for another subscription: {text}").into());
+                return Err(format!("received a change for another subscription: {text}").into());
             }
             tally
                 .latency
@@ -205,7 +205,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A message on the way to being live.
+    /// Handles a message of the handshake or of the initial snapshot.
     fn message(&mut self, message: &[u8], tally: &mut Tally) -> Result<(), Failure> {
         if message.starts_with(AUTHENTICATED) && self.phase == Phase::Authenticating {
             self.phase = Phase::Loading { left: 0 };
@@ -217,7 +217,7 @@ impl Connection {
             tally.rows += count(message, br#""_seq":""#) as u64;
             &message[message.len().saturating_sub(CONTROL_BYTES_MAX)..]
         } else {
-            return Err(format!("unexpected: {}", String::from_utf8_lossy(message)).into());
+            return Err(format!("unexpected message: {}", String::from_utf8_lossy(message)).into());
         };
         let control = batch_control(about)?;
         if control.has_more {
@@ -233,14 +233,14 @@ impl Connection {
         match &mut self.phase {
             Phase::Loading { left: 1 } => self.phase = Phase::Live,
             Phase::Loading { left } if *left > 1 => *left -= 1,
-            phase => return Err(format!("a subscription began while {phase:?}").into()),
+            phase => return Err(format!("a subscription started in state {phase:?}").into()),
         }
         Ok(())
     }
 }
 
 fn batch_control(message: &[u8]) -> Result<BatchControl, Failure> {
-    let at = find(message, CONTROL).ok_or("a load without batch_control")?;
+    let at = find(message, CONTROL).ok_or("an initial snapshot without batch_control")?;
     let rest = &message[at + CONTROL.len()..];
     serde_json::Deserializer::from_slice(rest)
         .into_iter()

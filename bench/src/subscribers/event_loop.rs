@@ -1,4 +1,4 @@
-//! The thread of the subscribers: readiness in, reads and writes out.
+//! The epoll event loop that drives all subscriber sockets.
 
 use std::io::{ErrorKind, Read as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -17,25 +17,26 @@ use crate::epoll::{Epoll, Event, Events, connect};
 use crate::row_marker::now_ns;
 use crate::websocket_frame;
 
-/// Events that are taken at once.
+/// Maximum number of events per wait.
 const EVENTS: usize = 1_024;
 
-/// Bytes that are read at once.
+/// Size of the read buffer.
 const READ_BYTES: usize = 256 * 1_024;
 
-/// Token of the socket that commands come by.
+/// Token of the socket that signals a new command.
 const WAKE: u64 = u64::MAX;
 
-/// Sockets with the same source address: fewer than there are ports, so that those that ended lately do not matter.
+/// Number of sockets per source address. It is well below the number of ports, so that ports in TIME_WAIT do not
+/// matter.
 const SOCKETS_PER_SOURCE: usize = 8_000;
 
-/// Source addresses, from 127.0.0.1 on.
+/// Number of source addresses, starting at 127.0.0.1.
 const SOURCES: usize = 200;
 
-/// Connections of a task that may be reset before they are upgraded.
+/// Number of connections per task that may be reset before their upgrade.
 const REDIALS_MAX: usize = 100;
 
-/// Sockets that are on their way to being live.
+/// An `Open` or `Subscribe` command in progress.
 struct Task {
     script: Script,
     kind: Kind,
@@ -50,12 +51,14 @@ struct Task {
     reply: Reply<Opened>,
 }
 
+/// The command that a task executes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Open,
     Subscribe,
 }
 
+/// The state of the subscriber thread.
 pub struct Thread {
     epoll: Epoll,
     woken: UnixStream,
@@ -65,7 +68,7 @@ pub struct Thread {
     tally: Tally,
     task: Option<Task>,
     buffer: Vec<u8>,
-    /// Sockets since the start.
+    /// Total number of sockets opened.
     opened: usize,
 }
 
@@ -91,7 +94,7 @@ impl Thread {
         })
     }
 
-    /// Until the driver's half is dropped, or something fails.
+    /// Runs until the handle is dropped or an error occurs.
     pub fn run(&mut self) -> Result<(), Failure> {
         let mut events = Events::new(EVENTS);
         loop {
@@ -104,7 +107,7 @@ impl Thread {
                     return self.end(failure, event.token);
                 }
             }
-            // After the events: they may be about sockets that a command closes.
+            // Handle commands after the events, because a command may close sockets that the events refer to.
             if woken && !self.commands()? {
                 return Ok(());
             }
@@ -119,7 +122,7 @@ impl Thread {
         Err(text.into())
     }
 
-    /// False when there will be no more.
+    /// Executes the pending commands. Returns false once the channel is closed.
     fn commands(&mut self) -> Result<bool, Failure> {
         while matches!(self.woken.read(&mut self.buffer), Ok(bytes) if bytes > 0) {}
         loop {
@@ -198,7 +201,7 @@ impl Thread {
         self.advance()
     }
 
-    /// Starts what may be started, and ends the task when everything has ended.
+    /// Starts as many sockets as the concurrency limit allows, and completes the task once all are live.
     fn advance(&mut self) -> Result<(), Failure> {
         while let Some(task) = &mut self.task
             && task.next < task.end
@@ -243,7 +246,8 @@ impl Thread {
         Ok(stream)
     }
 
-    /// When thousands come at once the kernel resets one now and then, before the server has seen it.
+    /// Reconnects a socket. During a burst of thousands of connections, the kernel occasionally resets one before the
+    /// server accepts it.
     fn redial(&mut self, socket: usize) -> Result<(), Failure> {
         let task = self.task.as_mut().ok_or("reset without a task")?;
         task.redials += 1;
@@ -257,7 +261,7 @@ impl Thread {
         Ok(())
     }
 
-    /// Sends the messages of a socket's subscriptions.
+    /// Sends a socket's subscribe messages.
     fn subscribe(&mut self, socket: usize) -> Result<(), Failure> {
         let task = self.task.as_ref().ok_or("no task")?;
         let connection = &mut self.connections[socket];
@@ -299,7 +303,7 @@ impl Thread {
             let connection = &mut self.connections[socket];
             let before = connection.phase;
             let bytes = match connection.stream.read(&mut self.buffer) {
-                Ok(0) => return Err(format!("closed by the server while {before:?}").into()),
+                Ok(0) => return Err(format!("closed by the server in state {before:?}").into()),
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
@@ -308,7 +312,7 @@ impl Thread {
                 {
                     return self.redial(socket);
                 }
-                Err(error) => return Err(format!("{error} while {before:?}").into()),
+                Err(error) => return Err(format!("{error} in state {before:?}").into()),
             };
             if socket == 0
                 && before != Phase::Live
@@ -325,14 +329,14 @@ impl Thread {
             if self.connections[socket].phase == Phase::Live && before != Phase::Live {
                 self.live(socket)?;
             }
-            // A socket that gave less than there is room for is empty, and says when it is not any more.
+            // A short read means that the socket is drained. Epoll reports when more data arrives.
             if bytes < self.buffer.len() && !event.ended {
                 return Ok(());
             }
         }
     }
 
-    /// A socket has all that it asked for.
+    /// Records that all of a socket's subscriptions are live.
     fn live(&mut self, socket: usize) -> Result<(), Failure> {
         let begun_ns = self.connections[socket].begun_ns;
         if let Some(task) = &mut self.task {

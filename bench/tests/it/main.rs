@@ -1,4 +1,4 @@
-//! `kalam bench`: every scenario works. How fast is nothing that a test could say.
+//! End-to-end tests of `kalam bench`. They check that every scenario runs, not how fast it is.
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use crate::sandbox::{Sandbox, server_binary};
 
-/// Small enough for any machine, and on a disk.
+/// Options for a run that is small enough for any machine and stores its data on a disk.
 const SMALL: [&str; 12] = [
     "--data-dir",
     env!("CARGO_TARGET_TMPDIR"),
@@ -95,7 +95,7 @@ fn an_open_loop_keeps_its_rate() {
         .iter()
         .find(|measurement| measurement["scenario"] == "W1")
         .unwrap();
-    // 100 a second for two seconds, and no more however fast the machine is.
+    // Exactly 100 per second for two seconds, however fast the machine is.
     assert_eq!(inserts["operations"], 200);
 }
 
@@ -128,7 +128,7 @@ fn ctrl_c_keeps_what_was_measured_and_leaves_no_data() {
         .unwrap();
     let mut said = BufReader::new(run.stderr.take().unwrap()).lines();
     assert!(said.any(|line| line.unwrap().starts_with("I1 ")));
-    // SAFETY: the call only sends a signal, to a process that nobody has waited for yet.
+    // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     assert_eq!(
         unsafe { libc::kill(run.id().cast_signed(), libc::SIGINT) },
         0
@@ -161,7 +161,7 @@ fn the_stack_can_be_started_from_what_is_printed() {
 fn what_cannot_be_measured_is_said() {
     let sandbox = Sandbox::new();
     for (args, message) in [
-        (&["bench", "run", "W99"][..], "there is no scenario `W99`"),
+        (&["bench", "run", "W99"][..], "unknown scenario `W99`"),
         (
             &["bench", "run", "W1", "--server", "/no/such/program"][..],
             "No such file",
@@ -175,7 +175,7 @@ fn what_cannot_be_measured_is_said() {
             &["bench", "run", "W3", "--data-dir", "/dev/shm"][..],
             "/dev/shm is in memory",
         ),
-        // Nobody listens at the first port.
+        // Nothing listens on port 1.
         (
             &["bench", "run", "W1", "--peer", "stack=1"][..],
             "stack on port 1: ",

@@ -1,4 +1,4 @@
-//! X1: a chat. Users write to conversations, read the end of each, and get what the others write.
+//! X1: a chat application. Users write to conversations, read the latest messages and receive each other's messages.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ const USERS: usize = 1_000;
 
 const USERS_PER_CONVERSATION: usize = 10;
 
-/// Of each side. Memory that grows does so from one to the next.
+/// Number of runs per system. A memory leak shows as growth from one run to the next.
 const TURNS: usize = 4;
 
-/// The stack and those of its sockets that are open.
+/// The `stack` peer with its open sockets and its results.
 struct Theirs<'a> {
     stack: &'a Stack,
     peer: &'a Peer,
@@ -86,7 +86,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Latency is from a message's sending to its arrival at each reader.
+/// Builds the measurement. Latency is the time from sending a message until each reader receives it.
 fn measurement(run: &Run, name: &str) -> Measurement {
     let slowest = run.latency.value_at_quantile(0.99) as f64 / 1e3;
     run.measurement("X1", name).figure("p99 [ms]", slowest)

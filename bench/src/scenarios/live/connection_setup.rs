@@ -1,4 +1,5 @@
-//! S6 and S7: from nothing to live, one after another and all at once.
+//! S6 and S7 measure the time from connecting until a subscription is live, for sequential clients and for a reconnect
+//! storm.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use crate::subscribers::{Opened, Script, Start, Swarm, subscribe};
 const INITIAL_ROWS: u64 = 1_000;
 const MISSED_ROWS: u64 = 10;
 
-/// Sockets that are opened before the time is looked at.
+/// Number of sockets opened between two checks of the time limit.
 const GROUP: usize = 32;
 
 fn feed(start: Start) -> String {
@@ -32,7 +33,7 @@ impl Script {
     }
 }
 
-/// What opening sockets gave.
+/// The accumulated results of opening sockets.
 struct Opens {
     each: Histogram<u64>,
     elapsed: Duration,
@@ -56,7 +57,7 @@ impl Opens {
     }
 }
 
-/// S6: connect, authenticate, subscribe and get all rows, or those that were missed.
+/// Runs S6: connects, authenticates, subscribes, and receives either the initial snapshot or the missed rows.
 pub async fn first(plan: &Plan) -> Result<(), Failure> {
     let mut stage = Stage::start(plan).await?;
     let script = stage.script(1, 1, Arc::new(|_, _| String::new())).await?;
@@ -78,7 +79,7 @@ pub async fn first(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Opens groups of sockets, ours and the floor's in turns.
+/// Opens groups of sockets, alternating between KalamDB and the baseline.
 async fn compare(
     plan: &Plan,
     stage: &Stage,
@@ -110,10 +111,11 @@ async fn compare(
     Ok(())
 }
 
-/// Processor time of a process so far.
+/// Returns the CPU time that a process has used so far.
 type Cpu<'a> = dyn Fn() -> Result<Duration, Failure> + Sync + 'a;
 
-/// `floor` is told when the sockets of a group have gone.
+/// Opens and closes groups of sockets for `duration`. The baseline, if given, is told to close each group's sockets
+/// too.
 async fn groups(
     swarm: &Swarm,
     script: &Script,
@@ -138,7 +140,7 @@ async fn groups(
     }
 }
 
-/// Opens sockets that must get this many rows each.
+/// Opens sockets and checks that each receives `rows` rows.
 async fn opened_with(
     swarm: &Swarm,
     script: &Script,
@@ -155,7 +157,7 @@ async fn opened_with(
     }
 }
 
-/// S7: clients lose their connection, miss some rows and come back at the same time.
+/// Runs S7: all clients disconnect, miss some rows and reconnect at the same time.
 pub async fn again(plan: &Plan) -> Result<(), Failure> {
     let count = plan.sockets(10_000);
     for count in [count.div_ceil(2), count] {
@@ -199,7 +201,7 @@ async fn again_by(plan: &Plan, count: usize) -> Result<(), Failure> {
         last = Some((script, opened));
     }
     everybody_is_live(plan, &stage, &swarm, count).await?;
-    // Both at once would be more descriptors than a process may have.
+    // Close these sockets first. Together with the baseline's sockets they would exceed the descriptor limit.
     swarm.close().await?;
     if let Some((script, opened)) = last {
         for _ in 0..TURNS {
@@ -209,7 +211,7 @@ async fn again_by(plan: &Plan, count: usize) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One more row must reach each socket once.
+/// Checks that one more row reaches every socket exactly once.
 async fn everybody_is_live(
     plan: &Plan,
     stage: &Stage,
@@ -226,7 +228,7 @@ async fn everybody_is_live(
     Ok(())
 }
 
-/// The same clients come to a process that knows all answers.
+/// Reconnects the same clients to the baseline.
 async fn again_on_floor(
     plan: &Plan,
     swarm: &Swarm,

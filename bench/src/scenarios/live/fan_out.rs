@@ -1,4 +1,4 @@
-//! S1, S2 and S3: one INSERT at a time, and everybody gets it.
+//! S1, S2 and S3 measure fan-out: one INSERT at a time, delivered to every subscriber.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,22 +17,22 @@ use crate::subscribers::{Opened, Script, Start, Swarm, subscribe};
 use crate::websocket_client::Socket;
 use kalam_cli_common::text::counted;
 
-/// Rounds of a turn even if they take longer than it should.
+/// Minimum number of rounds per run, even if they exceed the time limit.
 const ROUNDS_MIN: u64 = 3;
 
-/// Rounds that are not counted.
+/// Number of initial rounds that are not measured.
 const WARM_UP_ROUNDS: u64 = 2;
 
-/// Pause after a round, so that rounds meet an idle server.
+/// Pause after each round, so that every round starts on an idle server.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// S1: one subscriber, written to over HTTP and over a socket.
+/// Runs S1: one subscriber, with the INSERT sent over HTTP and over a WebSocket.
 pub async fn one(plan: &Plan) -> Result<(), Failure> {
     let ways = [Way::Http, Way::Socket, Way::Floor { threads: 1 }];
     measure(plan, "S1", 1, &ways, &plan.peers).await
 }
 
-/// S2, where those peers take part that have sockets.
+/// Runs S2: 100 and 1,000 subscribers, including the peers that support that many.
 pub async fn many(plan: &Plan) -> Result<(), Failure> {
     for subscribers in [100, 1_000] {
         measure(plan, "S2", plan.sockets(subscribers), &FEW, &plan.peers).await?;
@@ -40,19 +40,19 @@ pub async fn many(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// S3.
+/// Runs S3: 10,000 subscribers.
 pub async fn crowd(plan: &Plan) -> Result<(), Failure> {
     measure(plan, "S3", plan.sockets(10_000), &FEW, &[]).await
 }
 
-/// Of S2 and S3.
+/// The write paths of S2 and S3.
 const FEW: [Way; 3] = [
     Way::Http,
     Way::Floor { threads: 1 },
     Way::Floor { threads: 2 },
 ];
 
-/// How a round begins.
+/// The path by which a round's row is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     Http,
@@ -74,11 +74,11 @@ impl Way {
     }
 }
 
-/// What rounds gave.
+/// The accumulated results of fan-out rounds.
 pub struct Rounds {
-    /// Until the last subscriber had it, in µs.
+    /// Time until the last subscriber received the row, in µs.
     pub last: Histogram<u64>,
-    /// Until each subscriber had it, in µs.
+    /// Time until each subscriber received the row, in µs.
     each: Histogram<u64>,
     pub cpu: Duration,
 }
@@ -131,14 +131,14 @@ async fn measure(
     Ok(())
 }
 
-/// The subscribers of one turn.
+/// The subscribers and the duration of one run.
 pub struct Turn<'a> {
     pub swarm: &'a Swarm,
     pub duration: Duration,
     pub subscribers: u64,
 }
 
-/// Also returns what the server said, for the floor to say.
+/// Measures KalamDB. Returns its handshake responses and a change frame, for the baseline to replay.
 async fn ours(
     stage: &Stage,
     script: &Script,
@@ -197,7 +197,7 @@ async fn of_peer(peer: &Peer, turn: &Turn<'_>, rounds: &mut Rounds) -> Result<()
     match peer {
         Peer::Postgres(_) => Ok(()),
         Peer::Stack(stack) => {
-            // The script has one feed, to which any message subscribes.
+            // A message without a conversation subscribes to the whole feed.
             let script = Script {
                 port: stack.port,
                 authorizations: Arc::new(["Bearer anybody".to_owned()]),
@@ -222,7 +222,7 @@ async fn of_peer(peer: &Peer, turn: &Turn<'_>, rounds: &mut Rounds) -> Result<()
 }
 
 impl Turn<'_> {
-    /// Adds rounds; returns the first change as a frame.
+    /// Runs rounds and adds their results to `rounds`. Returns the frame of the first change.
     pub async fn run(
         &self,
         trigger: &mut Trigger,
@@ -246,7 +246,7 @@ impl Turn<'_> {
         Ok(received.sample)
     }
 
-    /// Time until the last subscriber had the row, in µs.
+    /// Returns the time until the last subscriber received the row, in µs.
     async fn round(&self, trigger: &mut Trigger) -> Result<u64, Failure> {
         self.swarm.expect(self.subscribers);
         let (sent_ns, last_ns) = tokio::try_join!(trigger.fire(), self.swarm.reached())?;
@@ -254,8 +254,9 @@ impl Turn<'_> {
     }
 }
 
+/// A connection that starts a round by writing one row.
 pub enum Trigger {
-    /// With the conversation that the rows are for.
+    /// Writes over HTTP. The last field is the conversation that the rows belong to.
     Http(Client, Ids, Table, u64),
     Socket(Socket, Ids),
     Floor(Control, Order, Vec<u8>),
@@ -263,7 +264,7 @@ pub enum Trigger {
 }
 
 impl Trigger {
-    /// Sends one row and waits for the answer; returns when it was sent.
+    /// Sends one row, waits for the response and returns the send time.
     async fn fire(&mut self) -> Result<u64, Failure> {
         let sent_ns = now_ns();
         let marker = Marker { sent_ns, target: 0 };
@@ -285,7 +286,7 @@ impl Trigger {
                 control.give(*order, frame).await?;
             }
             Self::Stack(client) => {
-                // No two rows are sent at the same nanosecond.
+                // The send time in nanoseconds is unique, so it serves as the row id.
                 let row = feed_row(sent_ns, 0, 0, &marker.text());
                 Stack::feed(client, row).await?;
             }

@@ -1,4 +1,5 @@
-//! M1 and M2: what an idle socket and an idle subscription cost the server. M3: what stays of clients that have gone.
+//! M1 and M2 measure the server's memory per idle socket and per subscription. M3 checks that disconnected clients
+//! leave no memory behind.
 
 use std::sync::Arc;
 
@@ -10,10 +11,10 @@ use crate::server_process::{Memory, ServerProcess};
 use crate::subscribers::{MakeMessage, Script, Start, Swarm, subscribe};
 use crate::table_setup::{load_rows, message};
 
-/// Sockets whose idle CPU is measured on the way.
+/// Number of open sockets at which idle CPU usage is measured.
 const IDLE_SOCKETS: usize = 5_000;
 
-/// M1: sockets with one subscription each.
+/// Runs M1: sockets with one subscription each.
 pub async fn sockets(plan: &Plan) -> Result<(), Failure> {
     let count = plan.sockets(18_000);
     let few = IDLE_SOCKETS.min(count.div_ceil(2));
@@ -23,7 +24,7 @@ pub async fn sockets(plan: &Plan) -> Result<(), Failure> {
         .script(1, 1, Arc::new(move |_, _| message.clone()))
         .await?;
     let swarm = Swarm::start()?;
-    // What the first socket makes the server set up is not the price of a socket.
+    // The first socket triggers one-time setup in the server, which must not count as a per-socket cost.
     swarm.open(&script, 1, 1).await?;
     stage.server.settle().await?;
     let none = stage.server.memory()?;
@@ -67,7 +68,7 @@ async fn idle(
     Ok(())
 }
 
-/// M2: further subscriptions on sockets that have one.
+/// Runs M2: additional subscriptions on sockets that already have one.
 pub async fn subscriptions(plan: &Plan) -> Result<(), Failure> {
     let sockets = plan.sockets(1_000);
     let per_socket = plan.subscriptions;
@@ -88,7 +89,8 @@ pub async fn subscriptions(plan: &Plan) -> Result<(), Failure> {
     multiplexed(plan, "distinct texts", sockets, distinct, owner_only).await
 }
 
-/// `reached` says how many changes each socket gets of a row for target 0.
+/// Measures additional subscriptions. `reached` returns the number of changes that a socket should receive for a row
+/// with target 0.
 async fn multiplexed(
     plan: &Plan,
     name: &str,
@@ -108,7 +110,7 @@ async fn multiplexed(
         message: Arc::new(move |socket, number| message(socket, number + 1)),
         ..script
     };
-    // Each socket sends all of its messages at once.
+    // The limit is low because each socket sends all of its subscribe messages together.
     const SUBSCRIBING_MAX: usize = 8;
     let opened = swarm.subscribe(&script, SUBSCRIBING_MAX).await?;
     let count = sockets * further;
@@ -120,7 +122,7 @@ async fn multiplexed(
     reaches(&stage, &swarm, 0, reached).await
 }
 
-/// M3: whether memory stays where it was when as many clients came and went again, beside many rows.
+/// Runs M3: checks that memory stays flat while clients repeatedly connect and disconnect, on a server with many rows.
 pub async fn plateau(plan: &Plan) -> Result<(), Failure> {
     const TIMES: usize = 3;
     let count = plan.sockets(18_000);
@@ -148,7 +150,7 @@ pub async fn plateau(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One row must bring each socket as many changes as `expected` says.
+/// Inserts one row and checks that each socket receives the `expected` number of changes.
 async fn reaches(
     stage: &Stage,
     swarm: &Swarm,

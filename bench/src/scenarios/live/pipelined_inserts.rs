@@ -1,4 +1,4 @@
-//! W2: inserts by `query` over one socket, many in flight.
+//! W2: pipelined INSERTs, sent as `query` messages over one WebSocket.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,10 @@ use crate::run_plan::Plan;
 use crate::websocket_client::{ANSWER, ID_DIGITS, Socket};
 use crate::websocket_frame::{self, Side};
 
-/// Statements that are in flight.
+/// Number of statements in flight.
 const IN_FLIGHT: usize = 64;
 
-/// What a run gave.
+/// The accumulated results of the runs.
 struct Run {
     latency: Histogram<u64>,
     elapsed: Duration,
@@ -69,7 +69,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks the next statement for each answer; answers that come together are followed by questions that go together.
+/// Sends a new statement for each response. Responses that arrive together are followed by one batched write.
 async fn pipeline(
     socket: &mut Socket,
     ids: &Ids,
@@ -97,7 +97,7 @@ async fn pipeline(
         socket.answers(&mut answered).await?;
         let now_ns = now_ns();
         for id in answered.drain(..) {
-            let sent_ns = sent_ns.get(id).ok_or("an answer to no question")?;
+            let sent_ns = sent_ns.get(id).ok_or("received a response with an unknown id")?;
             run.latency.record((now_ns - sent_ns) / 1_000)?;
             free.push(id);
             in_flight -= 1;
@@ -108,14 +108,15 @@ async fn pipeline(
     Ok(())
 }
 
-/// A statement without its id. As text: values would be more work than the sending.
+/// Returns the fields of an INSERT message, except its id. Building a JSON value would cost more than sending it, so
+/// this formats a string.
 fn insert(id: u64) -> String {
     let sql = Table::Feed.insert();
     let (conversation, author) = (id % 100, id % 50);
     format!(r#""sql":"{sql}","params":["{id}","{conversation}","author-{author}","{TEXT}"]"#)
 }
 
-/// An upgrade with its `auth_success`, and the answer to an INSERT.
+/// Returns the baseline's responses: the upgrade with its `auth_success`, and the result of an INSERT.
 fn floor_answers() -> [Vec<u8>; 2] {
     let mut upgrade = b"HTTP/1.1 101 Switching Protocols\r\n\r\n".to_vec();
     let success = br#"{"type":"auth_success","user":"root"}"#;

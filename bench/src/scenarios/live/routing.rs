@@ -1,4 +1,4 @@
-//! S4 and S5: many subscriptions, and each row is for one of them.
+//! S4 and S5 measure routing: there are many subscriptions, and each row matches only one of them.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use crate::run_plan::Plan;
 use crate::subscribers::{Script, Start, Swarm, subscribe};
 use kalam_cli_common::text::counted;
 
-/// Distinct conditions of S5.
+/// Number of distinct filters in S5.
 const CONVERSATIONS: usize = 10_000;
 
-/// S4: users with a socket each, who read rows of their own.
+/// Runs S4: each user has one socket and subscribes to their own rows.
 pub async fn users(plan: &Plan) -> Result<(), Failure> {
     let count = plan.sockets(10_000);
     let mut stage = Stage::start(plan).await?;
@@ -58,7 +58,7 @@ pub async fn users(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Subscriptions of a part of S5.
+/// One variant of S5: a number of sockets and of subscriptions per socket.
 struct Part {
     name: String,
     sockets: usize,
@@ -82,8 +82,8 @@ impl Part {
     }
 }
 
-/// S5: many conditions on one table beside as many sockets with one each. Only the number of conditions differs: what is
-/// for different sockets takes a write each, whatever the conditions.
+/// Runs S5: many filters on one table, compared with the same sockets with one filter each. The number of sockets is
+/// kept equal because each socket costs its own write, regardless of the filters.
 pub async fn conversations(plan: &Plan) -> Result<(), Failure> {
     let per_socket = plan.subscriptions;
     let sockets = plan.sockets(CONVERSATIONS.div_ceil(per_socket));

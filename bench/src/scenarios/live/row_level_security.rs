@@ -1,4 +1,5 @@
-//! S8: what policies add to a message. The same users write to the same rooms of two tables, one with policies and one without.
+//! S8 measures the cost of row-level security per message. The same users write to the same rooms in two tables, one
+//! with policies and one without.
 
 use std::sync::Arc;
 
@@ -12,20 +13,20 @@ use crate::report::Measurement;
 use crate::run_plan::Plan;
 use crate::subscribers::{Script, Start, Swarm, subscribe};
 
-/// Of each user, and half of it for each user in all: most rooms have two members.
+/// Number of rooms per user. Most rooms have two members, so the total is half of this times the number of users.
 const ROOMS_EACH: usize = 200;
 
-/// All users are in this room, and user n alone in room n.
+/// The room that all users are members of. In addition, user n is the only member of room n.
 const HALL: usize = 1 << 30;
 
-/// Who gets a message, and by which query.
+/// The recipients of a message, and the query that they subscribe to.
 #[derive(Clone, Copy)]
 enum Case {
-    /// Everybody, who subscribes to that room.
+    /// Every user receives it through a subscription to that room.
     Hall,
-    /// Everybody, who subscribes to all own rooms.
+    /// Every user receives it through a subscription to all of their rooms.
     HallAmongAll,
-    /// One of them: the write itself is most of the cost.
+    /// One user receives it, so the write itself is most of the cost.
     OneAmongAll,
 }
 
@@ -38,7 +39,7 @@ impl Case {
         }
     }
 
-    /// Without policies a user names the room in which something happens.
+    /// Returns a user's subscribe message. Without policies, the query must name the active room.
     fn subscription(self, table: Table, user: usize) -> String {
         let (id, room) = match self {
             Self::Hall | Self::HallAmongAll => ("room".to_owned(), HALL),
@@ -84,7 +85,7 @@ pub async fn run(plan: &Plan) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The tables, the members, and a message in each room.
+/// Creates the tables, the memberships and one message per room.
 async fn furnish(stage: &mut Stage, users: usize) -> Result<(), Failure> {
     const MINE: &str =
         "conversation_id IN (SELECT room_id FROM bench.members WHERE user_id = CURRENT_USER())";

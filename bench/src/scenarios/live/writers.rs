@@ -1,4 +1,4 @@
-//! Closed loops of inserts whose rows go to one subscription each.
+//! Closed-loop writers for the live query scenarios. Each row is addressed to one target: a user or a conversation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,21 +17,21 @@ use crate::row_marker::{Marker, now_ns, stamp};
 use crate::subscribers::{Received, Swarm};
 use crate::table_setup::PAGE_OF_CHAT;
 
-/// Who writes the n-th row of a run, and whom it is for.
+/// Determines the author and the target of the n-th row of a run.
 #[derive(Clone)]
 pub struct Rows {
     pub table: Table,
-    /// Row n is for target n modulo this.
+    /// Number of targets. Row n goes to target n modulo this number.
     pub targets: u64,
-    /// Socket s has this many of them, evenly spread from target s on, so that successive rows are for different
-    /// sockets; after the last target the first one follows.
+    /// Number of targets that each socket subscribes to. Socket s has evenly spaced targets starting at s and wrapping
+    /// around, so that consecutive rows go to different sockets.
     pub targets_per_socket: u64,
-    /// What row n is written with, n modulo their number; root writes if there is nothing.
+    /// The authors' `Authorization` values, used round-robin. If the list is empty, root writes every row.
     pub authorizations: Arc<[String]>,
 }
 
 impl Rows {
-    /// How many of the first `rows` rows a socket gets.
+    /// Returns how many of the first `rows` rows a socket receives.
     fn of_socket(&self, socket: usize, rows: u64) -> u64 {
         let step = self.targets / self.targets_per_socket;
         (0..self.targets_per_socket)
@@ -41,13 +41,13 @@ impl Rows {
     }
 }
 
-/// What a run gave.
+/// The results of one or more runs.
 pub struct Run {
     pub rows: u64,
-    /// From the first row to the arrival of the last.
+    /// Time from sending the first row until the last row arrived.
     pub elapsed: Duration,
     pub cpu: Duration,
-    /// From a row's sending to its arrival, in µs.
+    /// Time from sending a row until it arrived, in µs.
     pub latency: Histogram<u64>,
 }
 
@@ -85,7 +85,7 @@ impl Run {
     }
 }
 
-/// Sends the next row in its turn.
+/// One client that writes rows to KalamDB, the baseline or the `stack` peer.
 enum Writer {
     Http(Box<Client>, Ids),
     Floor(Control, Vec<u8>),
@@ -132,7 +132,7 @@ impl Writer {
     }
 }
 
-/// Writers on the server under test.
+/// Runs writers against KalamDB. Returns the results and a sample change frame.
 pub async fn ours(
     stage: &Stage,
     swarm: &Swarm,
@@ -152,7 +152,7 @@ pub async fn ours(
     Ok((run, received.sample))
 }
 
-/// The same number of writers on a process that only writes `frame`.
+/// Runs writers against the baseline, which only forwards `frame`.
 pub async fn floor(
     process: &FloorSockets,
     frame: &[u8],
@@ -169,7 +169,7 @@ pub async fn floor(
     Ok(run)
 }
 
-/// The same number of writers on the stack.
+/// Runs writers against the `stack` peer.
 pub async fn of_stack(
     stack: &Stack,
     cpu: &(dyn Fn() -> Result<Duration, Failure> + Sync),
@@ -178,7 +178,7 @@ pub async fn of_stack(
     writers: usize,
     duration: Duration,
 ) -> Result<Run, Failure> {
-    // No row has the time of another one, nor a row of a later call that of an earlier one.
+    // Starting at the current time in nanoseconds keeps ids unique across calls.
     let ids = Ids::starting_at(now_ns());
     let mut list = Vec::new();
     for _ in 0..writers {
@@ -227,7 +227,7 @@ async fn run(
     let received = swarm.take().await?;
     let total = received.total();
     if total != expected {
-        return Err(format!("{total} changes instead of {expected} arrived").into());
+        return Err(format!("received {total} changes, expected {expected}").into());
     }
     let run = Run {
         rows: written,
