@@ -89,7 +89,15 @@ pub fn compare(before: &Report, after: &Report) -> (String, usize) {
     let known: BTreeMap<Key<'_>, &Measurement> = numbered(&before.measurements).collect();
     let mut table = comfy_table::Table::new();
     table.load_preset(comfy_table::presets::NOTHING);
-    table.set_header(["scenario", "measurement", "metric", "before", "after", "ratio", ""]);
+    table.set_header([
+        "scenario",
+        "measurement",
+        "metric",
+        "before",
+        "after",
+        "ratio",
+        "",
+    ]);
     let mut worse = 0;
     for (key, measurement) in numbered(&after.measurements) {
         let Some(old) = known.get(&key) else {

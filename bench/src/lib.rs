@@ -131,9 +131,10 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
         .iter()
         .find(|name| !scenario_catalog::exists(name))
     {
-        return Err(
-            format!("unknown scenario `{unknown}`; run `kalam bench list` to see all scenarios").into(),
-        );
+        return Err(format!(
+            "unknown scenario `{unknown}`; run `kalam bench list` to see all scenarios"
+        )
+        .into());
     }
     let mut plan = Plan {
         server: server(run.server, shell.as_deref())?,
@@ -156,8 +157,7 @@ async fn measure(run: Run, shell: Option<PathBuf>) -> Result<ExitCode, Failure> 
     }
     if plan.is_durable() && disk::is_in_memory(&plan.folder)? {
         let folder = plan.folder.display();
-        let message =
-            "is in memory, so writes there are not durable; set --data-dir to a directory on a disk";
+        let message = "is in memory, so writes there are not durable; set --data-dir to a directory on a disk";
         return Err(format!("{folder} {message}").into());
     }
     for address in &run.peer {

@@ -51,7 +51,13 @@ fn row_count(answer: &[u8]) -> Result<u64, Failure> {
     const TAIL_BYTES: usize = 256;
     let tail = &answer[answer.len().saturating_sub(TAIL_BYTES)..];
     let count = find(tail, COUNT).and_then(|at| leading_number(&tail[at + COUNT.len()..]));
-    count.ok_or_else(|| format!("the response has no row count: {}", String::from_utf8_lossy(tail)).into())
+    count.ok_or_else(|| {
+        format!(
+            "the response has no row count: {}",
+            String::from_utf8_lossy(tail)
+        )
+        .into()
+    })
 }
 
 fn arrow_rows(answer: &[u8]) -> Result<u64, Failure> {

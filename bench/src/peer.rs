@@ -85,7 +85,7 @@ pub fn spread_range(n: u64, rows: u64) -> u64 {
     spread(n, rows / RANGE) * RANGE
 }
 
-/// A peer that answers.
+/// A peer that the benchmark has connected to.
 pub enum Peer {
     Postgres(Postgres),
     Stack(Stack),

@@ -304,8 +304,8 @@ impl Report {
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let name = path.display();
         let text = std::fs::read_to_string(path).map_err(|error| format!("{name}: {error}"))?;
-        let report: Self =
-            serde_json::from_str(&text).map_err(|error| format!("{name} is not a valid report: {error}"))?;
+        let report: Self = serde_json::from_str(&text)
+            .map_err(|error| format!("{name} is not a valid report: {error}"))?;
         if report.format != FORMAT {
             return Err(format!("{name} has format {}, not {FORMAT}", report.format).into());
         }
@@ -317,7 +317,14 @@ impl Report {
         let mut table = comfy_table::Table::new();
         table.load_preset(comfy_table::presets::NOTHING);
         table.set_header([
-            "scenario", "measurement", "per s", "p50 µs", "p99 µs", "max µs", "CPU µs", "metrics",
+            "scenario",
+            "measurement",
+            "per s",
+            "p50 µs",
+            "p99 µs",
+            "max µs",
+            "CPU µs",
+            "metrics",
         ]);
         for measurement in &self.measurements {
             let latency = measurement.latency.as_ref();

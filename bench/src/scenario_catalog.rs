@@ -202,7 +202,11 @@ pub const ALL: &[Entry] = &[
         &[Goal::at_most("p50 / stack", 0.15)],
     ),
     with_goals(
-        entry("S2", "fan-out to 100 and 1,000 subscribers", "≤ 0.5 × stack"),
+        entry(
+            "S2",
+            "fan-out to 100 and 1,000 subscribers",
+            "≤ 0.5 × stack",
+        ),
         &[Goal::at_most("p50 / stack", 0.5)],
     ),
     entry(
@@ -319,7 +323,11 @@ pub const ALL: &[Entry] = &[
         ],
     ),
     with_goals(
-        entry("D1", "disk usage per row in bytes, including its key", "≤ 155"),
+        entry(
+            "D1",
+            "disk usage per row in bytes, including its key",
+            "≤ 155",
+        ),
         &[Goal::at_most("bytes a row", 155.0)],
     ),
     with_goals(

@@ -90,7 +90,8 @@ impl Received {
         for (socket, changes) in self.changes.iter().enumerate() {
             let expected = expected(socket);
             if u64::from(*changes) != expected {
-                let text = format!("socket {socket} received {changes} changes, expected {expected}");
+                let text =
+                    format!("socket {socket} received {changes} changes, expected {expected}");
                 return Err(text.into());
             }
         }

@@ -83,7 +83,9 @@ impl Socket {
                     .strip_prefix(ANSWER.as_bytes())
                     .and_then(leading_number)
                     .filter(|_| find(message, br#""status":"success""#).is_some())
-                    .ok_or_else(|| format!("statement failed: {}", String::from_utf8_lossy(message)))?;
+                    .ok_or_else(|| {
+                        format!("statement failed: {}", String::from_utf8_lossy(message))
+                    })?;
                 ids.push(usize::try_from(id)?);
             }
             if !ids.is_empty() {

@@ -25,7 +25,11 @@ pub fn upgraded(received: &[u8]) -> Result<Option<usize>, Failure> {
     if received.starts_with(b"HTTP/1.1 101") {
         Ok(Some(end + END.len()))
     } else {
-        Err(format!("the WebSocket upgrade failed: {}", String::from_utf8_lossy(received)).into())
+        Err(format!(
+            "the WebSocket upgrade failed: {}",
+            String::from_utf8_lossy(received)
+        )
+        .into())
     }
 }
 

@@ -1,4 +1,5 @@
-//! What the user typed: the grammar of the command line. What it means is `settings.rs`' and the subcommands' affair.
+//! The top-level command-line parser. Each command defines its own arguments; this module assembles them and rejects
+//! combinations that would have no effect.
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -10,15 +11,15 @@ use crate::{codegen, doctor, login, manual, transfer};
 
 const EXAMPLES: &str = "\
 Examples:
-  kalam                                        a prompt, at the server on this machine
+  kalam                                        open an interactive shell on the local server
   kalam -c 'SELECT * FROM chat.messages'       run a statement and exit
   kalam --format csv -f report.sql > out.csv   run a script
-  kalam -c 'SUBSCRIBE TO chat.messages'        follow a table until Ctrl-C
+  kalam -c 'SUBSCRIBE TO chat.messages'        print a table's changes until Ctrl-C
 
-Exit codes: 0 success, 1 a statement failed, 2 wrong arguments, 3 no connection or no sign-in, 130 interrupted.
-In the prompt, \\? lists its commands.";
+Exit codes: 0 success, 1 a statement failed, 2 invalid arguments, 3 connection or sign-in failed,\n130 interrupted.
+In the interactive shell, type \\? to list the commands.";
 
-/// The shell of KalamDB.
+/// The command-line client for KalamDB.
 #[derive(Parser, Debug)]
 #[command(name = "kalam", version, after_help = EXAMPLES, max_term_width = 100, subcommand_negates_reqs = true)]
 pub struct Args {
@@ -38,18 +39,18 @@ pub enum Command {
     Bench(Box<kalam_cli_common::bench_args::Args>),
     Doctor(doctor::Args),
     Gen(codegen::Args),
-    /// Save a login, so that `--instance NAME` or plain `kalam` uses it
+    /// Save a login for use with `--instance NAME` or as the default
     Login(login::LoginArgs),
-    /// Forget a saved login
+    /// Remove a saved login
     Logout(login::LogoutArgs),
     /// Print a completion script for a shell
     Completions(manual::CompletionsArgs),
-    /// Print the manual page, or that of a command
+    /// Print the man page of kalam or of one command
     Man(manual::ManArgs),
 }
 
 impl Args {
-    /// Reads the command line, or prints what is wrong with it and exits with 2 (with 0 after `--help`).
+    /// Parses the command line. Exits with code 2 after a usage error, or with 0 after `--help`.
     #[must_use]
     pub fn read() -> (Self, Vec<Source>) {
         let matches = Self::command().get_matches();
@@ -70,11 +71,12 @@ impl Args {
 }
 
 impl Command {
-    /// Options of `kalam` itself that would do nothing for this command. Values of the environment may.
+    /// Rejects top-level options that would have no effect on this subcommand. Values from environment variables are
+    /// allowed.
     fn refuse_unused(&self, matches: &ArgMatches) -> Result<(), clap::Error> {
         let script = Script::augment_args(clap::Command::new("kalam"));
         let mut unused: Vec<_> = script.get_arguments().collect();
-        // Errors of all commands have colours.
+        // `--color` also applies to the error messages of every subcommand.
         unused.retain(|argument| argument.get_id() != "color");
         let connection = Connection::augment_args(clap::Command::new("kalam"));
         if !self.connects() {
@@ -88,12 +90,12 @@ impl Command {
         let name = matches.subcommand_name().unwrap_or_default();
         let option = argument.get_long().unwrap_or_default();
         let problem = format!(
-            "`kalam {name}` does not take the '--{option}' of `kalam`; see `kalam {name} --help`"
+            "`kalam {name}` does not accept the top-level option '--{option}'; see `kalam {name} --help`"
         );
         Err(Args::command().error(ErrorKind::ArgumentConflict, problem))
     }
 
-    /// Whether it talks to the server that the options name.
+    /// Returns whether the subcommand uses the connection options.
     fn connects(&self) -> bool {
         match self {
             Self::Import(_) | Self::Export(_) | Self::Doctor(_) | Self::Gen(_) | Self::Login(_) => {

@@ -1,4 +1,4 @@
-//! `kalam gen ts`: the types of a namespace's rows for TypeScript. The same tables give the same bytes.
+//! `kalam gen ts`: generates TypeScript types for the tables of a namespace. The output is deterministic.
 
 mod typescript;
 
@@ -10,21 +10,22 @@ use std::process::ExitCode;
 use clap::{Subcommand, ValueEnum};
 use kalam_link::{Client, Json, json};
 
+/// An error from `kalam gen`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
     Link(#[from] kalam_link::Error),
-    #[error("there is no table in namespace `{namespace}`, or none that you may see")]
+    #[error("namespace `{namespace}` has no tables that you can access")]
     NoTables { namespace: String },
-    #[error("column `{column}` has type {kind}, which this client does not know")]
+    #[error("column `{column}` has type {kind}, which this client does not support")]
     UnknownType { column: String, kind: String },
-    #[error("tables `{first}` and `{second}` would both be called `{name}`")]
+    #[error("tables `{first}` and `{second}` would both generate the type name `{name}`")]
     SameName {
         first: String,
         second: String,
         name: String,
     },
-    #[error("the server described its columns in an unexpected way")]
+    #[error("the server returned an unexpected column description")]
     Unexpected,
     #[error("cannot write {name}: {source}")]
     Write { name: String, source: io::Error },
@@ -42,36 +43,37 @@ pub enum Language {
     Ts(TypeScript),
 }
 
-/// TypeScript: an interface per table, and `Tables` with all of them
+/// Generate a TypeScript interface per table, and a `Tables` interface that lists them all
 #[derive(clap::Args, Clone, Debug)]
 pub struct TypeScript {
-    /// The namespace whose tables are described
+    /// Namespace to generate types for
     #[arg(long, value_name = "NAME")]
     pub namespace: String,
-    /// Where to write [default: standard output]
+    /// Output file [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// What TIMESTAMP and DATETIME are: a Date, or the number of microseconds since 1970
+    /// Type for TIMESTAMP and DATETIME columns: a Date, or a number of microseconds since 1970
     #[arg(long, value_enum, default_value = "date", value_name = "FORM")]
     pub timestamps: Timestamps,
 }
 
+/// The TypeScript type to use for timestamps.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timestamps {
     Date,
     Number,
 }
 
-/// A column as the schema describes it.
+/// A column, as described by `information_schema.columns`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     pub name: String,
-    /// In SQL: `DECIMAL(10,2)`.
+    /// The SQL type, such as `DECIMAL(10,2)`.
     pub kind: String,
     pub nullable: bool,
 }
 
-/// Tables by name, columns in their order.
+/// The columns of each table, in definition order, keyed by table name.
 pub type Tables = BTreeMap<String, Vec<Column>>;
 
 pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
@@ -111,7 +113,8 @@ async fn tables(client: &Client, namespace: &str) -> Result<Tables, Error> {
     Ok(tables)
 }
 
-/// A file with the same content stays as it is, so that whoever watches it is not woken.
+/// Writes the generated code. A file that already has this content is left untouched, so that file watchers are not
+/// triggered.
 fn write(code: &str, out: Option<&Path>) -> Result<(), Error> {
     let Some(path) = out else {
         let mut stdout = io::stdout().lock();

@@ -1,5 +1,6 @@
-//! Makes of arguments, environment, saved logins and servers of this machine what the program needs: an address and
-//! credentials. Arguments and environment come first, then the saved login, then a server that runs here.
+//! Determines the server URL and the credentials, and opens the connection.
+//!
+//! Options and environment variables take precedence, then a saved login, then a server running on this machine.
 
 mod args;
 mod directories;
@@ -25,13 +26,14 @@ const DEFAULT_PORT: u16 = 8080;
 const DEFAULT_USER: &str = "root";
 const DEFAULT_INSTANCE: &str = "default";
 
-/// Where to connect, and as whom.
+/// The server URL and the credentials to use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub url: String,
     pub identity: Identity,
 }
 
+/// The credentials for signing in.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Identity {
     Token(String),
@@ -40,23 +42,23 @@ pub enum Identity {
         password: String,
         source: PasswordSource,
     },
-    /// The password is not known.
+    /// The password is unknown, so the user must be prompted for it.
     Ask {
         user: String,
     },
 }
 
-/// Who says the password.
+/// The origin of a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordSource {
-    /// The user, just now.
+    /// Supplied by the user for this run.
     Given,
-    /// A saved login, or a server's file: it may be out of date.
+    /// Read from a saved login or from a local server's credential file, so it may be outdated.
     Stored,
 }
 
 impl std::fmt::Debug for Identity {
-    /// Without secrets.
+    /// Formats the identity without its secrets.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Token(_) => f.write_str("Token"),
@@ -67,7 +69,7 @@ impl std::fmt::Debug for Identity {
 }
 
 impl Identity {
-    /// The user's name, where it is known.
+    /// Returns the user name, which is unknown for a token.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         match self {
@@ -77,7 +79,7 @@ impl Identity {
     }
 }
 
-/// What is known besides the arguments.
+/// The saved logins and the local servers, which supply defaults for the connection options.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
     pub logins: Logins,
@@ -85,9 +87,11 @@ pub struct Known {
 }
 
 impl Known {
+    /// Loads the saved logins and discovers the local servers.
+    ///
     /// # Errors
     ///
-    /// A file of logins that cannot be read, or is no such file.
+    /// Fails if the logins file is unreadable or malformed.
     pub fn load(folders: &Folders) -> Result<Self, Error> {
         Ok(Self {
             logins: Logins::load(folders)?,
@@ -96,11 +100,11 @@ impl Known {
     }
 }
 
-/// Decides. Reads nothing but what it is given.
+/// Resolves the URL and the credentials from the options and the defaults.
 ///
 /// # Errors
 ///
-/// [`Error::UnknownInstance`], [`Error::SeveralServers`].
+/// [`Error::UnknownInstance`] or [`Error::SeveralServers`].
 pub fn resolve(connection: &Connection, known: &Known) -> Result<Target, Error> {
     let login = chosen_login(connection, known)?;
     let url = match (
@@ -119,7 +123,7 @@ pub fn resolve(connection: &Connection, known: &Known) -> Result<Target, Error> 
     Ok(Target { url, identity })
 }
 
-/// The login that says where to connect, when nothing else does.
+/// Returns the login named by `--instance`, or the default login if no option selects a server.
 fn chosen_login(connection: &Connection, known: &Known) -> Result<Option<Login>, Error> {
     if let Some(name) = &connection.instance {
         let login = known.logins.get(name).cloned();
@@ -186,40 +190,40 @@ fn identity(connection: &Connection, known: &Known, url: &str) -> Identity {
     }
 }
 
-/// A client of what the arguments and everything else that is known say, signed in.
+/// Resolves the connection options and returns a signed-in client.
 ///
 /// # Errors
 ///
-/// Whatever keeps it from that.
+/// Fails if the options cannot be resolved, the server is unreachable or it rejects the credentials.
 pub async fn connect(connection: &Connection) -> Result<Client, Error> {
     let folders = Folders::of_user();
     let target = resolve(connection, &Known::load(&folders)?)?;
     Ok(open(target, &folders).await?.0)
 }
 
-/// The same, but nothing was sent yet: neither the server nor the credentials are known to be good.
+/// Builds a client without sending a request, so the URL and the credentials are not verified yet.
 ///
 /// # Errors
 ///
-/// Settings that say nothing, or cannot be read.
+/// Fails if the options cannot be resolved or the logins file is unreadable.
 pub fn prepare(connection: &Connection) -> Result<Client, Error> {
     let folders = Folders::of_user();
     let target = resolve(connection, &Known::load(&folders)?)?;
     Ok(build(target, &folders)?.0)
 }
 
-/// A client that is signed in, and the target with the password that was asked for. At a terminal a stored password that
-/// the server refuses is asked for again.
+/// Signs in and returns the client, together with the target and any password that was prompted for. On a terminal, it
+/// prompts again if the server rejects a stored password.
 ///
 /// # Errors
 ///
-/// Whatever keeps it from that.
+/// Fails if the server is unreachable or rejects the credentials.
 pub async fn open(target: Target, folders: &Folders) -> Result<(Client, Target), Error> {
     let (mut client, mut target) = build(target, folders)?;
     if let Some(user) = user_with_old_password(&client, &target).await? {
         let _ = writeln!(
             std::io::stderr(),
-            "The stored password of {user} is refused; `kalam login` saves another one."
+            "The stored password for {user} was rejected. Run `kalam login` to save a new one."
         );
         let identity = Identity::Ask { user };
         (client, target) = build(Target { identity, ..target }, folders)?;
@@ -228,7 +232,8 @@ pub async fn open(target: Target, folders: &Folders) -> Result<(Client, Target),
     Ok((client, target))
 }
 
-/// Whose stored password the server does not take any more, where somebody can type the new one.
+/// Returns the user's name if the server rejects their stored password and a terminal is available to prompt for a new
+/// one.
 async fn user_with_old_password(client: &Client, target: &Target) -> Result<Option<String>, Error> {
     const UNAUTHORIZED: u16 = 401;
     let Identity::Password {
@@ -242,7 +247,8 @@ async fn user_with_old_password(client: &Client, target: &Target) -> Result<Opti
     if !std::io::stdin().is_terminal() {
         return Ok(None);
     }
-    // A token of an earlier start may be at hand, so that only a statement shows it. This one needs no planner.
+    // A cached token skips the sign-in request, so only a statement can reveal the rejection. This statement does not
+    // need the query planner.
     match client.query("SHOW NAMESPACES", &[]).await {
         Ok(_) => Ok(None),
         Err(kalam_link::Error::SignIn {
@@ -270,7 +276,7 @@ fn build(target: Target, folders: &Folders) -> Result<(Client, Target), Error> {
         Identity::Token(token) => Auth::jwt(token),
         Identity::Password { user, password, .. } => {
             let auth = Auth::basic(user, password);
-            // The token stands for this password and no other: a wrong one must not go unnoticed.
+            // A cached token is tied to its password, so that a wrong password is still detected.
             match Tokens::load(folders).get(&target.url, user, password) {
                 Some(token) => auth.with_token(token),
                 None => auth,
@@ -282,7 +288,7 @@ fn build(target: Target, folders: &Folders) -> Result<(Client, Target), Error> {
     Ok((client, Target { identity, ..target }))
 }
 
-/// Keeps the token, so that the next start need not prove the password again.
+/// Signs in and caches the token, so that the next run can skip password verification.
 async fn remember(client: &Client, target: &Target, folders: &Folders) -> Result<(), Error> {
     let token = client.sign_in().await?;
     if let (Some(token), Identity::Password { user, password, .. }) = (token, &target.identity) {

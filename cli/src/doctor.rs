@@ -1,4 +1,4 @@
-//! `kalam doctor`: what is wrong, or might be, with a server as one of its clients sees it. Changes nothing.
+//! `kalam doctor`: read-only diagnostics of a server, as seen from a client.
 
 mod checks;
 
@@ -15,21 +15,23 @@ use crate::connection::Connection;
 
 const PROBES: u32 = 5;
 
-/// Look for what is wrong with the server, the connection or the settings
+/// Check the server, the connection and the settings for problems
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "Exit codes: 0 nothing failed, 1 a check failed.")]
+#[command(after_help = "Exit codes: 0 no check failed, 1 a check failed.")]
 pub struct Args {
-    /// How the diagnosis is written
+    /// Output format
     #[arg(long, value_enum, default_value = "text", value_name = "FORMAT")]
     pub format: Format,
 }
 
+/// The output format of `kalam doctor`.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     Text,
     Json,
 }
 
+/// The outcome of a check, ordered by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
@@ -48,7 +50,7 @@ impl Status {
     }
 }
 
-/// One line of the diagnosis.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub check: &'static str,
@@ -121,7 +123,7 @@ async fn examine(client: &Client) -> Vec<Finding> {
     findings
 }
 
-/// The server's version and that of its interface. None: it cannot be reached.
+/// Checks that the server is reachable, and returns its version and API version if it is.
 async fn reach(
     client: &Client,
     address: &str,
@@ -134,7 +136,7 @@ async fn reach(
         match client.health().await {
             Ok(answer) => health = Some(answer),
             Err(error) => {
-                let hint = "is the server running, and is this its address?";
+                let hint = "check that the server is running and that the URL is correct";
                 findings.push(Finding::fail("reachable", chain(&error), hint));
                 return None;
             }
@@ -145,18 +147,22 @@ async fn reach(
     let millis = fastest.as_secs_f64() * 1e3;
     findings.push(Finding::ok(
         "reachable",
-        format!("{address} answers in {millis:.1} ms"),
+        format!("{address} responds in {millis:.1} ms"),
     ));
     if health.status != "healthy" {
-        let message = format!("the server says that it is {}", health.status);
-        findings.push(Finding::fail("health", message, "its log says why"));
+        let message = format!("the server reports the status {}", health.status);
+        findings.push(Finding::fail(
+            "health",
+            message,
+            "see the server log for the cause",
+        ));
     }
     Some((health.version, health.api_version))
 }
 
-/// The server's time beside ours. None: no statement runs.
+/// Reads the server's clock together with the local one. Returns `None` if no statement can be run.
 async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
-    // The first statement signs in, which takes longer than the second.
+    // Use the second attempt, because the first includes the sign-in.
     for attempt in 1..=2 {
         let begun = Instant::now();
         let sent = micros();
@@ -180,11 +186,11 @@ async fn clock(client: &Client, findings: &mut Vec<Finding>) -> Option<Clock> {
             });
         }
     }
-    let message = "the server did not say what time it is";
+    let message = "the server did not return its current time";
     findings.push(Finding::fail(
         "clock",
         message,
-        "its version is not known to this client",
+        "this client may not support the server's version",
     ));
     None
 }
@@ -202,17 +208,17 @@ fn micros() -> i64 {
 
 async fn socket(client: &Client, address: &str, findings: &mut Vec<Finding>) {
     if let Err(error) = client.query_over_socket("SELECT 1", &[]).await {
-        let hint = "live queries need it: does a proxy before the server pass on upgrades?";
+        let hint = "live queries need WebSockets; check that any proxy forwards upgrade requests";
         findings.push(Finding::fail("socket", chain(&error), hint));
         return;
     }
-    findings.push(Finding::ok("socket", "a WebSocket opens and answers"));
+    findings.push(Finding::ok("socket", "WebSocket connections work"));
     if let Link::Ready { user, role } = client.link().borrow().clone() {
         findings.push(checks::role(user.as_str(), role, address));
     }
 }
 
-/// What only administrators see.
+/// Runs the checks that need administrator permissions.
 async fn settings(client: &Client, address: &str) -> Vec<Finding> {
     let answer = client
         .query("SELECT name, value FROM system.settings", &[])
@@ -221,7 +227,7 @@ async fn settings(client: &Client, address: &str) -> Vec<Finding> {
         .ok()
         .and_then(|answer| answer.results.into_iter().next()?.rows);
     let Some(rows) = rows else {
-        let message = "not checked: this role does not see them";
+        let message = "not checked: this role cannot read the settings";
         return vec![Finding::warn(
             "settings",
             message,
@@ -254,7 +260,7 @@ async fn impersonation(client: &Client) -> Option<Finding> {
     }
 }
 
-/// The error with what caused it.
+/// Formats an error followed by its causes.
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,16 +1,17 @@
-//! Why the program cannot go on, and with which code it then ends.
+//! The CLI's error type, with the hint and the exit code for each error.
 
 use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// A statement or a command failed.
+/// Exit code when a statement or a command failed.
 pub const FAILED: u8 = 1;
-/// The server cannot be reached, or does not take the credentials.
+/// Exit code when the server is unreachable or rejects the credentials.
 pub const NO_CONNECTION: u8 = 3;
-/// Ended by Ctrl-C: 128 + SIGINT.
+/// Exit code after Ctrl-C: 128 + SIGINT.
 pub const INTERRUPTED: u8 = 130;
 
+/// An error from any `kalam` command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -30,15 +31,15 @@ pub enum Error {
     Output(io::Error),
     #[error("{} is not valid: {problem}", path.display())]
     Malformed { path: PathBuf, problem: String },
-    #[error("{} is not text in UTF-8", path.display())]
+    #[error("{} is not valid UTF-8", path.display())]
     NotText { path: PathBuf },
-    #[error("there is no saved login `{name}`")]
+    #[error("saved login not found: `{name}`")]
     UnknownInstance { name: String },
-    #[error("several servers run here: {}", urls.join(", "))]
+    #[error("several servers are running on this machine: {}", urls.join(", "))]
     SeveralServers { urls: Vec<String> },
-    #[error("a password is needed for `{user}`, and there is no terminal to ask for it")]
+    #[error("a password is required for `{user}`, but there is no terminal to prompt for it")]
     NoPassword { user: String },
-    #[error("there is no home folder to keep settings in")]
+    #[error("no home directory was found for storing settings")]
     NoHome,
     #[error("unknown command `\\{name}`")]
     UnknownCommand { name: String },
@@ -46,43 +47,44 @@ pub enum Error {
     Command { message: String },
     #[error("variable `{name}` is not set")]
     UnknownVariable { name: String },
-    #[error("{rows} rows were refused")]
+    #[error("{rows} rows were rejected")]
     RowsRefused { rows: u64 },
-    #[error("`\\{command}` stands behind a statement that does not end: `;` or `\\g` is missing")]
+    #[error("`\\{command}` follows an unterminated statement: `;` or `\\g` is missing")]
     NoEnd { command: String },
     #[error("there is no statement to run")]
     NothingToRun,
     #[error("the transaction is not closed: COMMIT or ROLLBACK is missing")]
     OpenTransaction,
-    #[error("not run: `{}` needs a yes", shorten(statement))]
+    #[error("`{}` was not run because it was not confirmed", shorten(statement))]
     Declined { statement: String },
-    #[error("`{program}` cannot be started: {source}")]
+    #[error("cannot start `{program}`: {source}")]
     Program { program: String, source: io::Error },
-    #[error("`\\{name}` needs a terminal")]
+    #[error("`\\{name}` requires a terminal")]
     NoTerminal { name: &'static str },
-    #[error("the terminal does not work: {0}")]
+    #[error("terminal error: {0}")]
     Terminal(io::Error),
     #[error("interrupted")]
     Interrupted,
-    /// Reported already: the statements after it would meet the same.
-    #[error("the connection is lost")]
+    /// The connection error has already been printed, and later statements would fail in the same way.
+    #[error("the connection was lost")]
     ConnectionLost,
-    /// Reported already, where it happened.
+    /// The error has already been printed where it occurred.
     #[error("a statement failed")]
     Reported,
 }
 
 impl Error {
-    /// What to do about it.
+    /// Returns advice on how to fix the error.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         if let Some(error) = self.link() {
             return Some(match error {
                 kalam_link::Error::Unreachable { .. } => {
-                    "is the server running? `--url` names another one".to_owned()
+                    "check that the server is running, or use `--url` to connect to another one"
+                        .to_owned()
                 }
                 kalam_link::Error::SignIn { .. } => {
-                    "`--user` and `--password`, or `kalam login`, say who you are".to_owned()
+                    "check `--user` and `--password`, or save a login with `kalam login`".to_owned()
                 }
                 error => error.hint()?.to_owned(),
             });
@@ -93,20 +95,23 @@ impl Error {
             Self::BenchNotFound => "it is part of every Linux release: copy it next to `kalam`, \
                 or build it from source with `make release`"
                 .to_owned(),
-            Self::UnknownInstance { .. } => "`kalam login NAME` saves one".to_owned(),
+            Self::UnknownInstance { .. } => "save a login with `kalam login NAME`".to_owned(),
             Self::SeveralServers { .. } => "choose one with `--url` or `--port`".to_owned(),
             Self::NoPassword { .. } => {
-                "give --password, KALAM_PASSWORD, or save it with `kalam login`".to_owned()
+                "pass --password, set KALAM_PASSWORD, or save the password with `kalam login`"
+                    .to_owned()
             }
-            Self::UnknownCommand { .. } => "\\? lists the commands".to_owned(),
+            Self::UnknownCommand { .. } => "type \\? to list the commands".to_owned(),
             Self::UnknownVariable { name } => {
-                format!("\\set {name} VALUE sets it; '::' and quotes keep a colon")
+                format!(
+                    "set it with \\set {name} VALUE; colons in '::' and inside quotes are not substituted"
+                )
             }
             _ => return None,
         })
     }
 
-    /// What the server or the way there has to do with it.
+    /// Returns the underlying client error, if this is a server or network error.
     #[must_use]
     pub fn link(&self) -> Option<&kalam_link::Error> {
         match self {
@@ -132,7 +137,7 @@ impl Error {
         })
     }
 
-    /// Whoever read our output does not want more of it.
+    /// Returns whether the reader of the output closed the pipe.
     #[must_use]
     pub fn is_broken_pipe(&self) -> bool {
         match self {
@@ -146,7 +151,7 @@ impl Error {
     }
 }
 
-/// Whether another statement would meet the same.
+/// Returns whether an error concerns the connection or the credentials, so that any other statement would fail too.
 #[must_use]
 pub fn is_about_the_connection(error: &kalam_link::Error) -> bool {
     use kalam_link::Error as E;
@@ -166,7 +171,7 @@ pub fn is_about_the_connection(error: &kalam_link::Error) -> bool {
     }
 }
 
-/// The beginning of a statement, on one line.
+/// Returns the start of a statement on a single line.
 fn shorten(statement: &str) -> String {
     const SHOWN: usize = 60;
     let line = statement.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -1,4 +1,5 @@
-//! Errors for people: the message with its code, the place under the statement, a hint.
+//! Formats an error for the terminal: the message and its code, a caret under the position in the statement, and a
+//! hint.
 
 use std::fmt::Write as _;
 
@@ -9,27 +10,27 @@ use unicode_width::UnicodeWidthStr as _;
 use crate::error::Error;
 use crate::output::{Paint, harmless};
 
-/// Where a statement comes from.
+/// The source location of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin<'a> {
-    /// The file's name, where there is one.
+    /// The file name, if the statement comes from a file.
     pub file: Option<&'a str>,
-    /// Line of the file at which the statement begins, from 1.
+    /// The 1-based line on which the statement starts.
     pub line: u64,
 }
 
-/// The text of an error, with a line feed at its end. `sql` is the statement to which places in it refer.
+/// Renders an error, ending with a newline. `sql` is the statement that positions in the message refer to.
 #[must_use]
 pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint) -> String {
     let mut out = String::new();
     let code = error.link().and_then(kalam_link::Error::code);
     let message = with_causes(error);
-    // It stands behind the message, wherever the message came from.
+    // The code is always printed after the message, so strip it if the message starts with it.
     let message = match code.and_then(|code| message.strip_prefix(code)?.strip_prefix(": ")) {
         Some(rest) => rest.to_owned(),
         None => message,
     };
-    // It may quote what stands in a row.
+    // The message may quote row data.
     let message = harmless(message);
     let place = sql.and_then(|sql| place(&message).map(|place| (sql, place)));
     if let Some(file) = origin.file {
@@ -53,7 +54,7 @@ pub fn render(error: &Error, sql: Option<&str>, origin: Origin<'_>, paint: Paint
     out
 }
 
-/// `… line 1, column 15 …` as numbers.
+/// Extracts the position from a message that contains text such as `line 1, column 15`.
 fn place(message: &str) -> Option<(u64, u64)> {
     const LINE: &str = "line ";
     const COLUMN: &str = ", column ";
@@ -71,7 +72,7 @@ fn place(message: &str) -> Option<(u64, u64)> {
     })
 }
 
-/// The line of the statement with a mark under the column.
+/// Returns a line of the statement with a caret under the given column.
 fn excerpt(sql: &str, line: u64, column: u64, paint: Paint) -> String {
     let index = |number: u64| usize::try_from(number - 1).unwrap_or(usize::MAX);
     let Some(text) = sql.lines().nth(index(line)) else {

@@ -1,4 +1,4 @@
-//! `kalam login` and `kalam logout`: saved logins.
+//! `kalam login` and `kalam logout`, which save and remove logins.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use crate::error::Error;
 
 #[derive(clap::Args, Debug)]
 pub struct LoginArgs {
-    /// What to call it; `default` is taken when nothing else says where to connect
+    /// Name of the login; `default` is used when no option selects a server
     #[arg(default_value = "default")]
     pub name: String,
 }
@@ -19,11 +19,12 @@ pub struct LogoutArgs {
     pub name: String,
 }
 
-/// Signs in and, if that works, saves how. A password that is stored already is no answer: it may be the one to replace.
+/// Signs in and saves the login if that succeeds. A stored password is never reused, because the user may want to
+/// replace it.
 ///
 /// # Errors
 ///
-/// A server that cannot be reached or refuses, and a file that cannot be written.
+/// Fails if the server is unreachable, it rejects the credentials, or the file cannot be written.
 pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error> {
     let folders = Folders::of_user();
     let mut known = Known::load(&folders)?;
@@ -39,7 +40,9 @@ pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error
     let (_, target) = connection::open(target, &folders).await?;
     let Identity::Password { user, password, .. } = target.identity else {
         return Err(Error::Command {
-            message: "a token cannot be saved: it ends. Give a user and a password".to_owned(),
+            message:
+                "a token cannot be saved because it expires; sign in with a user name and password"
+                    .to_owned(),
         });
     };
     let login = Login {
@@ -47,16 +50,21 @@ pub async fn save(connection: &Connection, name: &str) -> Result<ExitCode, Error
         user,
         password,
     };
-    let said = format!("{} at {} is saved as `{name}`", login.user, login.url);
+    let said = format!(
+        "saved the login for {} at {} as `{name}`",
+        login.user, login.url
+    );
     known.logins.insert(name, login);
     let path = known.logins.save(&folders)?;
     let _ = writeln!(std::io::stderr(), "{said} in {}", path.display());
     Ok(ExitCode::SUCCESS)
 }
 
+/// Removes a saved login.
+///
 /// # Errors
 ///
-/// [`Error::UnknownInstance`], and a file that cannot be written.
+/// Fails if the login does not exist or the file cannot be written.
 pub fn forget(name: &str) -> Result<ExitCode, Error> {
     let folders = Folders::of_user();
     let mut known = Known::load(&folders)?;
@@ -66,6 +74,6 @@ pub fn forget(name: &str) -> Result<ExitCode, Error> {
         });
     }
     known.logins.save(&folders)?;
-    let _ = writeln!(std::io::stderr(), "`{name}` is forgotten");
+    let _ = writeln!(std::io::stderr(), "removed the login `{name}`");
     Ok(ExitCode::SUCCESS)
 }

@@ -1,4 +1,5 @@
-//! `kalam`: the shell of KalamDB. Errors and broken pipes are handled here alone.
+//! `kalam`, the command-line client for KalamDB. This module dispatches to a command and turns its outcome into an exit
+//! code.
 
 mod args;
 // The benchmark needs epoll and /proc.
@@ -37,7 +38,7 @@ fn main() -> ExitCode {
     panic_hook::restore_terminal_on_panic();
     let (args, sources) = Args::read();
     let color = args.script.color;
-    // One thread for the socket and timers: the prompt blocks the main one.
+    // One worker thread drives the socket and the timers, because the line editor blocks the main thread.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -48,7 +49,7 @@ fn main() -> ExitCode {
     };
     match outcome {
         Ok(code) => code,
-        // Whoever read our output has enough of it.
+        // The reader closed the pipe, as `head` does. That is not a failure.
         Err(error) if error.is_broken_pipe() => ExitCode::SUCCESS,
         Err(error) => {
             tell(&error, color);

@@ -28,12 +28,12 @@ pub fn completions(args: &CompletionsArgs, mut program: clap::Command) -> Result
 pub fn man_page(args: &ManArgs, program: clap::Command) -> Result<ExitCode, Error> {
     let words = &args.command;
     let mut program = program.disable_help_subcommand(true);
-    // Gives the commands their whole names and the options that all of them take.
+    // Building resolves the full command names and propagates the global options.
     program.build();
     let mut page = &program;
     for word in words {
         page = page.find_subcommand(word).ok_or_else(|| Error::Command {
-            message: format!("there is no command `kalam {}`", words.join(" ")),
+            message: format!("unknown command `kalam {}`", words.join(" ")),
         })?;
     }
     let mut text = Vec::new();

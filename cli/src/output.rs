@@ -1,4 +1,4 @@
-//! Results as text: one writer for each format. What a cell looks like is decided once, in `cell`.
+//! Formats query results, with one writer per output format. `cell` converts individual values to text.
 
 mod cell;
 mod csv;
@@ -15,41 +15,41 @@ pub use cell::{shown, text};
 pub use kalam_cli_common::color::Paint;
 pub use kalam_cli_common::text::{counted, harmless};
 
-/// How results are written.
+/// The output format of query results.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Aligned columns with lines
+    /// Aligned columns
     Table,
-    /// One line a cell
+    /// One line per value
     Expanded,
-    /// An array of objects for each result
+    /// An array of objects per result
     Json,
-    /// One object a line
+    /// One object per line
     Ndjson,
     /// RFC 4180, with a header
     Csv,
-    /// A table for documents
+    /// A Markdown table
     Markdown,
 }
 
-/// How results look.
+/// The display settings for query results.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Style {
     pub format: Format,
-    /// What stands for NULL where the format has no word for it.
+    /// The text shown for NULL in formats that cannot represent it.
     pub null: String,
     pub header: Header,
     pub paint: Paint,
 }
 
-/// Whether tables and CSV begin with the names of the columns.
+/// Whether tables and CSV start with the column names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Header {
     Shown,
     Hidden,
 }
 
-/// Rows with their columns.
+/// A borrowed result set: its columns and its rows.
 #[derive(Clone, Copy, Debug)]
 pub struct Rows<'a> {
     pub schema: &'a [Field],
@@ -57,7 +57,7 @@ pub struct Rows<'a> {
 }
 
 impl<'a> Rows<'a> {
-    /// Those of a result. None where a statement has none.
+    /// Returns the rows of a result, or `None` if the statement returns no rows.
     #[must_use]
     pub fn of(result: &'a QueryResult) -> Option<Self> {
         let rows = result.rows.as_deref()?;
@@ -67,17 +67,13 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// Each cell of a row beside its column. A row that is too short has no more cells.
+    /// Pairs each value of a row with its column. A short row yields fewer pairs.
     fn cells(self, row: &'a [Json]) -> impl Iterator<Item = (&'a Field, &'a Json)> {
         self.schema.iter().zip(row)
     }
 }
 
-/// Writes rows in the format of `style`.
-///
-/// # Errors
-///
-/// Those of `out`.
+/// Writes rows in the format that `style` selects.
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
     match style.format {
         Format::Table => table::write(rows, style, out),
@@ -89,7 +85,7 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
     }
 }
 
-/// Whether a person reads this format, who likes a line with the number of rows below it.
+/// Returns whether a format is meant for people, and therefore ends with a row count.
 #[must_use]
 pub fn has_footer(format: Format) -> bool {
     matches!(format, Format::Table | Format::Expanded)

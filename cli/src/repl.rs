@@ -1,4 +1,5 @@
-//! The prompt: lines are edited, coloured and completed by reedline; what is complete runs in the shell.
+//! The interactive prompt. Reedline provides editing, highlighting and completion, and [`Shell`] runs each complete
+//! input.
 
 mod complete;
 mod highlight;
@@ -25,21 +26,17 @@ use crate::shell::{Flow, Shell, Text};
 
 const MENU: &str = "completion";
 
-/// Reads and runs until `\q` or Ctrl-D.
+/// Reads and runs input until `\q` or Ctrl-D.
 ///
 /// # Errors
 ///
-/// Those of the terminal. Statements that fail are reported, and the prompt comes again.
+/// Fails only on terminal errors. A failed statement is printed, and the prompt reappears.
 pub async fn run(shell: &mut Shell) -> Result<(), Error> {
     shell.say(&format!(
-        "kalam {}, connected to {} as {}. \\? lists commands, \\q leaves.",
+        "kalam {}, connected to {} as {}. Type \\? for help, \\q to quit.",
         env!("CARGO_PKG_VERSION"),
         shell.target.url,
-        shell
-            .target
-            .identity
-            .user()
-            .unwrap_or("the bearer of a token"),
+        shell.target.identity.user().unwrap_or("a token user"),
     ));
     let schema = schema_cache::Shared::default();
     let mut editor = editor(shell, &schema)?;
@@ -49,9 +46,9 @@ pub async fn run(shell: &mut Shell) -> Result<(), Error> {
         if let Some(text) = shell.unfinished.take() {
             editor.run_edit_commands(&[EditCommand::InsertString(text + "\n")]);
         }
-        // The terminal blocks this thread; the runtime's own one goes on.
+        // Reading a line blocks this thread, while the runtime's worker thread keeps running.
         let signal = tokio::task::block_in_place(|| editor.read_line(&prompt));
-        // At once, for whatever ends the program. A disk that is full must not end the session.
+        // Save the history immediately, in case the process is killed. A full disk must not end the session.
         let _ = editor.sync_history();
         match signal.map_err(Error::Terminal)? {
             Signal::Success(text) => {
@@ -62,13 +59,13 @@ pub async fn run(shell: &mut Shell) -> Result<(), Error> {
                 }
             }
             Signal::CtrlD => return Ok(()),
-            // Whatever was typed is dropped.
+            // Ctrl-C discards the current input.
             _ => {}
         }
     }
 }
 
-/// The command that someone means who types only this word, as other shells have it.
+/// Maps the bare words `exit`, `quit` and `help` to their meta-commands, as other shells do.
 fn word_alone(text: &str) -> Option<&'static str> {
     match text
         .trim()
@@ -115,7 +112,7 @@ fn changes_schema(text: &str) -> bool {
 }
 
 fn editor(shell: &Shell, schema: &schema_cache::Shared) -> Result<Reedline, Error> {
-    // What follows the cursor counts: `SELECT | FROM t` wants the columns of t.
+    // Completion needs the text after the cursor too: `SELECT | FROM t` suggests the columns of `t`.
     let menu = ColumnarMenu::default()
         .with_name(MENU)
         .with_input_mode(InputMode::FullBuffer);
@@ -154,6 +151,7 @@ fn editor(shell: &Shell, schema: &schema_cache::Shared) -> Result<Reedline, Erro
     Ok(editor)
 }
 
+/// Tells the line editor whether Enter submits the input or starts a new line.
 struct Completeness;
 
 impl Validator for Completeness {
@@ -166,7 +164,7 @@ impl Validator for Completeness {
     }
 }
 
-/// `root@127.0.0.1:8080/chat> `
+/// The prompt text, such as `root@127.0.0.1:8080/chat> `.
 struct Line(String);
 
 impl Line {
@@ -203,7 +201,7 @@ impl Prompt for Line {
     fn render_prompt_history_search_indicator(&self, search: PromptHistorySearch) -> Cow<'_, str> {
         let found = match search.status {
             PromptHistorySearchStatus::Passing => "",
-            PromptHistorySearchStatus::Failing => "nothing like ",
+            PromptHistorySearchStatus::Failing => "no match for ",
         };
         Cow::Owned(format!(" (history: {found}{}) ", search.term))
     }

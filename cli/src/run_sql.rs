@@ -1,4 +1,4 @@
-//! `kalam` itself: a prompt, or the statements of `-c`, `-f` and standard input.
+//! `kalam` without a subcommand: starts the interactive prompt, or runs the SQL from `-c`, `-f` or standard input.
 
 mod args;
 
@@ -20,11 +20,11 @@ use crate::shell::{
 
 pub use args::{Script, Source};
 
-/// Runs what the arguments say.
+/// Connects, then runs the sources or the interactive prompt.
 ///
 /// # Errors
 ///
-/// What keeps it from beginning, and what ended it.
+/// Fails if the session cannot start, a statement fails or the session is aborted.
 pub async fn run(
     script: Script,
     connection: &Connection,
@@ -119,12 +119,16 @@ async fn start(script: Script, connection: &Connection, prompt: bool) -> Result<
     })
 }
 
-/// JSON where it reads as such: `7`, `true`, `null`, `"7"`; else the text itself. So goes what parsing would change: the
-/// order of keys, and numbers with more digits than a DOUBLE keeps.
+/// Converts the value of `--param` to JSON.
+///
+/// Valid JSON such as `7`, `true`, `null` or `"7"` is parsed, and anything else is sent as a string. Values that
+/// parsing would alter are sent as strings too: objects, whose key order would change, and numbers with more digits
+/// than a DOUBLE holds.
 fn parameter(value: &str) -> Json {
     let is_kept = |json: &Json| match json {
         Json::Object(_) => false,
-        // Columns take the text of an array as well, but BYTES, where text is base64.
+        // Most columns accept an array as a string. BYTES does not, because it reads strings as base64, so byte arrays
+        // stay JSON.
         Json::Array(_) => serde_json::from_str::<Vec<u8>>(value).is_ok(),
         Json::Number(number) if number.is_f64() => digits(value) == digits(&number.to_string()),
         _ => true,
@@ -134,7 +138,7 @@ fn parameter(value: &str) -> Json {
         .unwrap_or_else(|| Json::String(value.to_owned()))
 }
 
-/// Those that matter, wherever the point stands: `15` of `0.0150` and of `1.5e2`.
+/// Returns the significant digits of a number: `15` for both `0.0150` and `1.5e2`.
 fn digits(number: &str) -> String {
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
     let digits = mantissa.replace(|c: char| !c.is_ascii_digit(), "");

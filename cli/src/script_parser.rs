@@ -1,6 +1,7 @@
-//! What is typed or stands in a script, cut into what can be run: statements, transactions as a whole, and `\commands`.
+//! Splits typed input or a script into steps: statements, whole transactions and meta-commands (`\commands`).
 //!
-//! Lexical only. `:name` is replaced by the value of a variable outside strings, quoted names and comments.
+//! This module only tokenizes and never parses SQL. It also substitutes `:name` variables outside strings, quoted
+//! identifiers and comments.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +9,18 @@ use kalam_link::core::statements::{Ending, Piece, pieces, split};
 
 use crate::error::Error;
 
-/// One thing to run.
+/// One unit of input to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step<'a> {
-    /// A statement, or `BEGIN; …; COMMIT` as one.
+    /// A statement, or a whole `BEGIN; …; COMMIT` block.
     Sql {
         text: &'a str,
-        /// Byte of the whole at which it begins.
+        /// The byte offset of the statement in the input.
         start: usize,
     },
-    /// A line that begins with a backslash, without it.
+    /// A meta-command line, without its leading backslash.
     Command(&'a str),
-    /// A statement that ends in a command on the same line: `SELECT 1 \g`, `SELECT 1 \watch 2`.
+    /// A statement followed by a meta-command on the same line, such as `SELECT 1 \g` or `SELECT 1 \watch 2`.
     Piped {
         text: &'a str,
         start: usize,
@@ -27,11 +28,12 @@ pub enum Step<'a> {
     },
 }
 
-/// Cuts `text` into steps. What is not closed at its end is a step as well: the server says what is missing.
+/// Splits `text` into steps. An unterminated statement at the end is a step too, and the server reports what is
+/// missing.
 ///
 /// # Errors
 ///
-/// [`Error::OpenTransaction`] if a BEGIN finds no end.
+/// [`Error::OpenTransaction`] if a BEGIN has no COMMIT or ROLLBACK.
 pub fn steps(text: &str) -> Result<Vec<Step<'_>>, Error> {
     let mut steps = Vec::new();
     let mut at = 0;
@@ -55,7 +57,7 @@ pub fn steps(text: &str) -> Result<Vec<Step<'_>>, Error> {
     Ok(steps)
 }
 
-/// Bytes of white space and comments at the beginning.
+/// Returns the length of the leading whitespace and comments, in bytes.
 fn blank(text: &str) -> usize {
     pieces(text)
         .take_while(|(piece, _)| matches!(piece, Piece::Space | Piece::Comment))
@@ -63,7 +65,7 @@ fn blank(text: &str) -> usize {
         .sum()
 }
 
-/// The step at the beginning of `rest`, which is at byte `at` of the whole, and its length.
+/// Returns the first step of `rest` and its length. `at` is the byte offset of `rest` in the input.
 fn sql_step(rest: &str, at: usize) -> Result<(Step<'_>, usize), Error> {
     let mut end = 0;
     let mut transaction = Transaction::None;
@@ -92,17 +94,17 @@ fn sql_step(rest: &str, at: usize) -> Result<(Step<'_>, usize), Error> {
     Err(Error::OpenTransaction)
 }
 
-/// Where in a transaction the text is, by the first words of its statements.
+/// The scanner's position relative to a transaction block, based on the first word of each statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Transaction {
-    /// Nothing but white space so far.
+    /// Only whitespace has been seen.
     None,
-    /// The first statement is no BEGIN.
+    /// The first statement is not BEGIN.
     Not,
-    /// At the beginning of a statement within it.
+    /// At the start of a statement inside the block.
     Begin,
     Within,
-    /// Behind COMMIT or ROLLBACK.
+    /// After COMMIT or ROLLBACK.
     Over,
 }
 
@@ -126,7 +128,7 @@ impl Transaction {
     }
 }
 
-/// Whether a terminal may send this, or waits for more lines.
+/// Returns whether the prompt can submit this input, or must wait for more lines.
 #[must_use]
 pub fn is_complete(text: &str) -> bool {
     let Ok(steps) = steps(text) else {
@@ -145,11 +147,12 @@ pub fn is_variable_name(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// Replaces `:name` by the value, `:'name'` by it as a string, `:"name"` by it as a quoted name.
+/// Substitutes variables: `:name` with the raw value, `:'name'` with a string literal and `:"name"` with a quoted
+/// identifier. If no variable is set, the text is left unchanged.
 ///
 /// # Errors
 ///
-/// [`Error::UnknownVariable`]. Without any variable set, no colon means anything.
+/// [`Error::UnknownVariable`].
 pub fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Result<String, Error> {
     if variables.is_empty() {
         return Ok(text.to_owned());
@@ -198,14 +201,14 @@ fn value(
     })
 }
 
-/// Statements that one should not type by accident.
+/// A kind of destructive statement that needs confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Danger {
     WholeTable,
     Drop,
 }
 
-/// What is dangerous about a statement, by its words.
+/// Detects a DROP, or an UPDATE or DELETE without WHERE.
 #[must_use]
 pub fn danger(sql: &str) -> Option<Danger> {
     split(sql).find_map(|statement| {
@@ -220,10 +223,11 @@ pub fn danger(sql: &str) -> Option<Danger> {
         });
         let (mut level, mut first) = words.next()?;
         if first == "EXECUTE" {
-            // EXECUTE AS USER 'name' (statement): the name is no word.
+            // In `EXECUTE AS USER 'name' (statement)` the name is a string, so the inner statement starts at the fourth
+            // word.
             (level, first) = words.nth(2)?;
         }
-        // Deeper ones are those of subqueries.
+        // A WHERE at a deeper nesting level belongs to a subquery.
         let mut has_where = || words.any(|(depth, word)| depth == level && word == "WHERE");
         match first.as_str() {
             "DROP" => Some(Danger::Drop),
@@ -233,7 +237,7 @@ pub fn danger(sql: &str) -> Option<Danger> {
     })
 }
 
-/// The namespace that a `USE ns`, `USE NAMESPACE ns` or `SET NAMESPACE ns` chooses.
+/// Returns the namespace that `USE ns`, `USE NAMESPACE ns` or `SET NAMESPACE ns` selects.
 #[must_use]
 pub fn chosen_namespace(sql: &str) -> Option<String> {
     let mut words =

@@ -1,5 +1,5 @@
-//! The state of a session, and how a text runs in it: statement by statement and command by command. Prompt and scripts
-//! share it.
+//! The state of a session and the execution of its input, one statement or meta-command at a time. The interactive
+//! prompt and scripts both use it.
 
 mod describe_queries;
 mod interrupts;
@@ -29,17 +29,17 @@ pub use describe_queries::{names, quoted};
 pub use interrupts::Interrupts;
 pub use output_sink::{Sink, screen};
 
-/// How often `\watch` repeats when it does not say.
+/// The default interval of `\watch`.
 const WATCH_SECONDS: f64 = 2.0;
-/// Files may name files, not for ever.
+/// The maximum nesting depth of `\i`.
 const INCLUDES_MAX: usize = 16;
 
-/// What follows a statement that failed.
+/// The action to take when a statement fails.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// End with exit code 1
+    /// Stop and exit with code 1
     Stop,
-    /// Go on with the next statement, and end with exit code 1
+    /// Run the remaining statements, then exit with code 1
     Continue,
 }
 
@@ -48,7 +48,7 @@ pub struct Shell {
     pub client: Client,
     pub target: Target,
     pub folders: Folders,
-    /// Of names without one; the server's default where there is none.
+    /// The namespace for unqualified names, or `None` for the server's default.
     pub namespace: Option<String>,
     pub params: Vec<Json>,
     pub variables: BTreeMap<String, String>,
@@ -59,21 +59,21 @@ pub struct Shell {
     pub caution: Caution,
     pub on_error: OnError,
     pub sink: Sink,
-    /// Of standard error.
+    /// Whether standard error is coloured.
     pub paint: Paint,
     /// The last statement that ran, for `\g`, `\watch` and `\e`.
     pub last: Option<String>,
-    /// What was typed before a command on a line of its own. The prompt gives it back, to go on with.
+    /// An unterminated statement that was followed by a meta-command. The prompt restores it for further editing.
     pub unfinished: Option<String>,
-    /// Files that are being read, the innermost last.
+    /// The current nesting depth of included files.
     pub includes: usize,
-    /// Statements that failed, and the text went on.
+    /// Number of statements that failed under `--on-error continue`.
     pub failures: u64,
     pub mode: Mode,
     pub interrupts: Interrupts,
 }
 
-/// Who gives the statements.
+/// Whether the input comes from the interactive prompt or from a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Prompt,
@@ -87,38 +87,39 @@ pub enum Pager {
     Off,
 }
 
+/// Whether the duration of each statement is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
     Shown,
     Hidden,
 }
 
-/// Counts and confirmations, on standard error.
+/// Whether row counts and status messages are printed to standard error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Messages {
     Shown,
     Hidden,
 }
 
-/// Whether to ask before statements that change a whole table.
+/// Whether destructive statements need confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caution {
     Ask,
     None,
 }
 
-/// Whether the session goes on.
+/// Whether the session continues after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     Continue,
     Quit,
 }
 
-/// Where a text comes from.
+/// Input to run, with its origin.
 #[derive(Clone, Copy, Debug)]
 pub struct Text<'a> {
     pub text: &'a str,
-    /// Name of its file.
+    /// The name of the file that it came from.
     pub file: Option<&'a str>,
 }
 
@@ -128,12 +129,11 @@ impl Shell {
         self.mode == Mode::Prompt
     }
 
-    /// Runs everything in a text. Errors are reported where they happen; what comes back then is [`Error::Reported`],
-    /// or what ends the session whatever follows.
+    /// Runs every step of the input, and prints each error where it occurs.
     ///
     /// # Errors
     ///
-    /// Those two, and those of the output.
+    /// [`Error::Reported`] after a printed error, an output error, or an error that ends the session.
     pub async fn run(&mut self, text: Text<'_>) -> Result<Flow, Error> {
         let steps = match script_parser::steps(text.text) {
             Ok(steps) => steps,
@@ -178,20 +178,21 @@ impl Shell {
         };
         match outcome {
             Ok(flow) => Ok(flow),
-            // Whoever read the results has enough of them. What follows may do more than give results.
+            // The reader closed the pipe. Continue anyway, because later statements may have side effects.
             Err(error) if error.is_broken_pipe() => Ok(Flow::Continue),
             Err(error @ (Error::Reported | Error::Output(_) | Error::Interrupted)) => Err(error),
             Err(error) => {
                 let fatal = matches!(&error, Error::Link(link) if is_about_the_connection(link));
-                // Counted for errors only: it takes a walk through the text.
+                // Compute the line only on errors, because that scans the input.
                 let origin = Origin {
                     file: text.file,
                     line: line_and_column(text.text, start).0,
                 };
-                // The server counts in the text that it got.
+                // The server's positions refer to the statement after variable substitution.
                 let sent = sql.and_then(|sql| script_parser::substitute(sql, &self.variables).ok());
                 self.report(&error, sent.as_deref().or(sql), origin);
-                // A script meets the same again; at the prompt the next statement may find the server back.
+                // The rest of a script would fail in the same way. At the prompt, the server may be back for the next
+                // statement.
                 if fatal && !self.is_prompt() && self.on_error == OnError::Stop {
                     return Err(Error::ConnectionLost);
                 }
@@ -200,7 +201,8 @@ impl Shell {
         }
     }
 
-    /// A command behind a statement that has no end. Some take the statement; the others leave it alone.
+    /// Runs a meta-command that follows an unterminated statement. Commands such as `\g` consume the statement, and the
+    /// others leave it pending.
     async fn piped(&mut self, sql: &str, line: &str) -> Result<Flow, Error> {
         let command = Command::parse(line);
         if command.as_ref().is_ok_and(Command::takes_statement) {
@@ -220,11 +222,11 @@ impl Shell {
         Box::pin(run_meta_command::run(self, command)).await
     }
 
-    /// Runs one statement, or one transaction, and shows what comes of it.
+    /// Runs one statement or transaction block and prints its results.
     ///
     /// # Errors
     ///
-    /// The server's, and those of the way there and of the output.
+    /// Server, network and output errors.
     pub async fn sql(&mut self, sql: &str) -> Result<(), Error> {
         let sql = script_parser::substitute(sql, &self.variables)?;
         self.last = Some(sql.clone());
@@ -243,7 +245,7 @@ impl Shell {
             }
             Err(error) => {
                 if let Error::Link(kalam_link::Error::Server { completed, .. }) = &error {
-                    // Output that fails is no reason to be silent about the statement that did.
+                    // An output error must not hide the statement's own error.
                     for result in completed {
                         if self.show_result(result).is_err() {
                             break;
@@ -255,11 +257,12 @@ impl Shell {
         }
     }
 
-    /// The answer to a statement, with a spinner while it takes long. Ctrl-C cancels it on the server too.
+    /// Sends a statement and returns the response, showing a spinner if it is slow. Ctrl-C also cancels the statement
+    /// on the server.
     ///
     /// # Errors
     ///
-    /// [`Error::Link`], [`Error::Interrupted`].
+    /// [`Error::Link`] or [`Error::Interrupted`].
     pub async fn query(&self, sql: &str) -> Result<SqlResponse, Error> {
         let request = SqlRequest {
             sql: sql.to_owned(),
@@ -273,7 +276,7 @@ impl Shell {
         self.interrupts.end(answer).await
     }
 
-    /// As many of the parameters as the statement uses: those of other statements are nothing to it.
+    /// Returns the parameters up to the highest `$n` in the statement. Any further ones are meant for other statements.
     #[must_use]
     pub fn params_of(&self, sql: &str) -> Option<Vec<Json>> {
         let used = pieces(sql)
@@ -290,10 +293,10 @@ impl Shell {
             return Ok(());
         };
         let what = match danger {
-            Danger::WholeTable => "This changes every row of the table.",
-            Danger::Drop => "This drops it for good.",
+            Danger::WholeTable => "This changes every row in the table.",
+            Danger::Drop => "This DROP cannot be undone.",
         };
-        let question = format!("{what} Go on? [y/N] ");
+        let question = format!("{what} Continue? [y/N] ");
         if std::io::stdin().is_terminal() && stdin::ask_yes(&question, &self.interrupts).await? {
             return Ok(());
         }
@@ -308,7 +311,7 @@ impl Shell {
         }
         if self.timing == Timing::Shown {
             let text = format!(
-                "{:.3} ms, {:.3} ms of them on the server",
+                "{:.3} ms ({:.3} ms on the server)",
                 took.as_secs_f64() * 1e3,
                 response.took
             );
@@ -329,15 +332,13 @@ impl Shell {
         Ok(())
     }
 
-    /// # Errors
-    ///
-    /// Those of the output.
+    /// Writes a result set and its row count to the current output.
     pub fn write_rows(&mut self, rows: Rows<'_>) -> Result<(), Error> {
         let mut text = Vec::new();
         output::write(rows, &self.style, &mut text).map_err(Error::Output)?;
         let counted = output::has_footer(self.style.format) && self.messages == Messages::Shown;
         let count = output::counted(rows.rows.len() as u64, "row");
-        // At the prompt it stays below its rows, in a pager too.
+        // At the prompt, the count is written with the rows so that it also appears in the pager.
         let is_read_with_rows = self.is_prompt() && matches!(self.sink, Sink::Stdout);
         if counted && is_read_with_rows {
             let _ = writeln!(text, "({count})");
@@ -349,8 +350,8 @@ impl Shell {
         Ok(())
     }
 
-    /// A line on standard error. Nobody needs to listen.
-    #[allow(clippy::unused_self)] // what is said belongs to the session
+    /// Prints a line to standard error, ignoring write errors.
+    #[allow(clippy::unused_self)] // messages are part of the session's output
     pub fn say(&self, line: &str) {
         let _ = writeln!(std::io::stderr().lock(), "{}", output::harmless(line));
     }
@@ -360,7 +361,7 @@ impl Shell {
         let _ = std::io::stderr().lock().write_all(text.as_bytes());
     }
 
-    /// `\g`.
+    /// Runs the last statement again, for `\g`.
     async fn run_last(&mut self, target: Option<&str>) -> Result<(), Error> {
         let sql = self.last.clone().ok_or(Error::NothingToRun)?;
         let Some(target) = target else {
@@ -372,7 +373,7 @@ impl Shell {
         outcome.and(written)
     }
 
-    /// `\gx`.
+    /// Runs the last statement again in expanded format, for `\gx`.
     async fn run_last_expanded(&mut self) -> Result<(), Error> {
         let before = std::mem::replace(&mut self.style.format, Format::Expanded);
         let outcome = self.run_last(None).await;
@@ -380,7 +381,8 @@ impl Shell {
         outcome
     }
 
-    /// `\watch`: until Ctrl-C, and without a pager, which would wait for someone each time.
+    /// Repeats the last statement until Ctrl-C, for `\watch`. The pager is off, because it would block every
+    /// repetition.
     async fn watch(&mut self, seconds: f64) -> Result<(), Error> {
         let before = std::mem::replace(&mut self.pager, Pager::Off);
         let outcome = self.repeat_last(seconds).await;
@@ -390,7 +392,7 @@ impl Shell {
 
     async fn repeat_last(&mut self, seconds: f64) -> Result<(), Error> {
         let pause = Duration::try_from_secs_f64(seconds.max(0.1)).map_err(|_| Error::Command {
-            message: format!("{seconds} is no number of seconds"),
+            message: format!("{seconds} is not a valid number of seconds"),
         })?;
         let sql = self.last.clone().ok_or(Error::NothingToRun)?;
         loop {
@@ -409,7 +411,7 @@ impl Shell {
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run), and a file that cannot be read.
+    /// Fails like [`run`](Self::run), or if the file cannot be read.
     pub async fn run_file(&mut self, path: &std::path::Path) -> Result<Flow, Error> {
         let read = |source| Error::Read {
             path: path.to_owned(),
@@ -425,13 +427,13 @@ impl Shell {
         })?;
         if self.includes >= INCLUDES_MAX {
             return Err(Error::Command {
-                message: format!("files include each other more than {INCLUDES_MAX} deep"),
+                message: format!("included files are nested more than {INCLUDES_MAX} levels deep"),
             });
         }
         self.includes += 1;
         let name = path.display().to_string();
         let text = Text {
-            // Editors of other systems begin a text with a mark that says how it is written.
+            // Some editors start a file with a byte order mark.
             text: text.strip_prefix('\u{feff}').unwrap_or(&text),
             file: (name != "-").then_some(&name),
         };
@@ -441,7 +443,7 @@ impl Shell {
     }
 }
 
-/// Bytes before `part`, which is a part of `whole`.
+/// Returns the byte offset of `part`, which must be a subslice of `whole`.
 fn offset(whole: &str, part: &str) -> usize {
     (part.as_ptr() as usize).saturating_sub(whole.as_ptr() as usize)
 }

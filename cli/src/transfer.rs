@@ -1,7 +1,8 @@
-//! Rows in bulk: `kalam import`, `kalam export` and `\copy`.
+//! Bulk import and export: `kalam import`, `kalam export` and `\copy`.
 //!
-//! In an import a `reader` cuts the input into cells, the `survey` finds how each column is written, `convert` makes
-//! parameters of the cells, and `batches` sends them. An export writes to a `sink`.
+//! An import has four stages. `reader` splits the input into values, `format_inference` determines how each column is
+//! formatted, `convert` turns the values into statement parameters, and `insert_batches` sends them. An export writes
+//! through `file_writer`.
 
 mod column_mapping;
 mod column_names;
@@ -37,25 +38,26 @@ use std::time::Duration;
 
 use crate::output::counted;
 
-/// What a transfer did.
+/// The summary of an import or export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub direction: Direction,
-    /// The table, or what the rows were written to.
+    /// The target table, or the name of the output.
     pub to: String,
-    /// Rows that are in, those of earlier runs included.
+    /// Number of rows transferred, including those of earlier runs of a resumed import.
     pub rows: u64,
-    /// Of these, rows that this run transferred.
+    /// Number of rows transferred by this run.
     pub rows_of_this_run: u64,
     pub refused: u64,
-    /// Rows that were not written because their keys were there.
+    /// Number of rows skipped because their keys already existed.
     pub skipped: u64,
-    /// Last line of the input whose row, and every one before it, is dealt with.
+    /// The input line up to which every row has been processed.
     pub last_line: u64,
     pub took: Duration,
     pub end: End,
 }
 
+/// Whether a transfer is an import or an export.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Direction {
     #[default]
@@ -63,12 +65,12 @@ pub enum Direction {
     Export,
 }
 
-/// How a transfer came to its end.
+/// The way in which a transfer finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum End {
     #[default]
     Whole,
-    /// By Ctrl-C; can it be resumed?
+    /// Stopped by Ctrl-C.
     Interrupted { resumable: bool },
 }
 
@@ -81,7 +83,7 @@ impl Report {
 }
 
 impl fmt::Display for Report {
-    /// The closing line.
+    /// Formats the summary line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (rows, to) = (counted(self.rows, "row"), &self.to);
         match (self.direction, self.end) {
@@ -93,24 +95,24 @@ impl fmt::Display for Report {
             (Direction::Export, End::Interrupted { .. }) => {
                 return write!(
                     f,
-                    "interrupted after {rows}: the export to {to} is not whole"
+                    "interrupted after {rows}: the export to {to} is incomplete"
                 );
             }
         }
         if self.skipped > 0 {
-            write!(f, ", {} were there already", self.skipped)?;
+            write!(f, ", {} already existed", self.skipped)?;
         }
         if self.refused > 0 {
-            write!(f, ", {} refused", self.refused)?;
+            write!(f, ", {} rejected", self.refused)?;
         }
         let seconds = self.took.as_secs_f64();
         write!(f, " in {seconds:.1} s ({} rows/s)", self.rows_per_second())?;
         match self.end {
             End::Whole => Ok(()),
             End::Interrupted { resumable } => {
-                write!(f, "; every row up to line {} is dealt with", self.last_line)?;
+                write!(f, "; every row up to line {} was processed", self.last_line)?;
                 if resumable {
-                    f.write_str(", and --resume goes on after it")?;
+                    f.write_str(", and --resume continues from there")?;
                 }
                 Ok(())
             }
@@ -118,10 +120,10 @@ impl fmt::Display for Report {
     }
 }
 
-/// The closing line, where it is not mixed with rows.
+/// Prints the summary to standard error, so that it does not mix with exported rows.
 fn say(report: &Report) {
     use std::io::Write as _;
-    // Nobody reads it: the exit code says the same.
+    // Ignore a failed write, because the exit code also reports the outcome.
     let _ = writeln!(std::io::stderr().lock(), "{report}");
 }
 
@@ -144,10 +146,10 @@ mod tests {
         };
         assert_eq!(
             said(Direction::Export, "a.csv"),
-            "interrupted after 2 rows: the export to a.csv is not whole"
+            "interrupted after 2 rows: the export to a.csv is incomplete"
         );
         let import = said(Direction::Import, "a.b");
         assert!(import.starts_with("interrupted: imported 2 rows into a.b in "));
-        assert!(import.ends_with("; every row up to line 3 is dealt with"));
+        assert!(import.ends_with("; every row up to line 3 was processed"));
     }
 }

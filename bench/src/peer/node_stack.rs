@@ -36,8 +36,9 @@ impl Stack {
         let processes: Json = serde_json::from_slice(&answer)?;
         let process = |name: &str| -> Result<u32, Failure> {
             let pid = processes[name].as_u64();
-            let pid =
-                pid.ok_or_else(|| format!("the peer runs another version of the script: {processes}"))?;
+            let pid = pid.ok_or_else(|| {
+                format!("the peer runs another version of the script: {processes}")
+            })?;
             Ok(u32::try_from(pid)?)
         };
         Ok(Self {

@@ -101,7 +101,11 @@ async fn same_row(plan: &Plan, root: &mut Client, id: u64) -> Result<(), Failure
         if let Some(theirs) = peer.row(id).await?
             && *ours != json!(theirs)
         {
-            return Err(format!("{} returned {theirs:?}, but KalamDB returned {ours}", peer.name()).into());
+            return Err(format!(
+                "{} returned {theirs:?}, but KalamDB returned {ours}",
+                peer.name()
+            )
+            .into());
         }
     }
     Ok(())
@@ -143,9 +147,11 @@ fn same_ids(answer: &Json, peer: &Peer, theirs: Option<Vec<String>>) -> Result<(
     let rows = answer["results"][0]["rows"].as_array();
     let ours: Vec<&Json> = rows.into_iter().flatten().map(|row| &row[0]).collect();
     match theirs {
-        Some(theirs) if json!(ours) != json!(theirs) => {
-            Err(format!("{} returned {theirs:?}, but KalamDB returned {ours:?}", peer.name()).into())
-        }
+        Some(theirs) if json!(ours) != json!(theirs) => Err(format!(
+            "{} returned {theirs:?}, but KalamDB returned {ours:?}",
+            peer.name()
+        )
+        .into()),
         _ => Ok(()),
     }
 }

@@ -8,23 +8,23 @@ use std::str::FromStr;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-/// Where the peers listen if nothing else is said.
+/// Default addresses of the peers.
 const STACK_PORT: u16 = 3_000;
 const REDIS_PORT: u16 = 6_379;
 const POSTGRES_CONFIG: &str = "host=127.0.0.1 user=postgres dbname=postgres";
 
 const EXAMPLES: &str = "\
 Examples:
-  kalam bench run                              everything, which takes a while
-  kalam bench run W1 R1 --seconds 5            two scenarios
+  kalam bench run                              run every scenario (slow)
+  kalam bench run W1 R1 --seconds 5            run two scenarios
   kalam bench run --json now.json --html now.html
-  kalam bench run W1 S1 --peer stack           beside Node, PostgreSQL and ws
+  kalam bench run W1 S1 --peer stack           compare with Node, PostgreSQL and ws
   kalam bench compare before.json now.json
-  kalam bench list                             what there is
+  kalam bench list                             list the scenarios
 
-Exit codes: 0 done, 1 a scenario failed, or `compare` found something worse, 130 Ctrl-C.";
+Exit codes: 0 success, 1 a scenario failed or `compare` found a regression, 130 interrupted.";
 
-/// Measure how fast the server is on this machine
+/// Benchmark the server on this machine
 #[derive(ClapArgs, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
@@ -34,32 +34,32 @@ pub struct Args {
 
 #[derive(Subcommand, Debug)]
 pub enum Action {
-    /// Measure scenarios
+    /// Run benchmark scenarios
     Run(Run),
-    /// Show the scenarios and the figures to reach
+    /// List the scenarios and their performance targets
     List,
     /// Compare two reports
     Compare { before: PathBuf, after: PathBuf },
-    /// Print the server of the peer `stack`, a program for Node
+    /// Print the Node source code of the `stack` peer
     StackScript,
-    // Their ports have names of their own: an argument `port` would be that of the connection.
-    /// The bare endpoint, as a process of its own
+    // These arguments cannot be called `port`, which is the name of a global connection option.
+    /// Run the HTTP baseline as a separate process
     #[command(hide = true)]
     FloorServer { own_port: u16 },
-    /// The bare sockets, as a process of their own
+    /// Run the WebSocket baseline as a separate process
     #[command(hide = true)]
     FloorSockets { own_port: u16, control_port: u16 },
 }
 
 #[derive(ClapArgs, Debug)]
 pub struct Run {
-    /// Which ones [default: all]
+    /// Scenarios to run [default: all]
     #[arg(value_name = "SCENARIO")]
     pub scenarios: Vec<String>,
-    /// How long each measurement takes
+    /// Duration of each measurement
     #[arg(long, value_name = "SECONDS", default_value = "15", value_parser = clap::value_parser!(u32).range(1..))]
     pub seconds: u32,
-    /// The server's binary [default: beside this program, else on the PATH]
+    /// Path of the server binary [default: next to this binary, or on the PATH]
     #[arg(
         long,
         value_name = "FILE",
@@ -67,50 +67,51 @@ pub struct Run {
         hide_env_values = true
     )]
     pub server: Option<PathBuf>,
-    /// Where servers keep their data, on a disk [default: the temporary folder]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory on a disk for the servers' data [default: the temporary directory]
+    #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Sockets of scenarios with sockets [default: each has its own number]
+    /// Number of WebSocket connections [default: depends on the scenario]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=18_000))]
     pub sockets: Option<u32>,
-    /// Subscriptions a socket, in S5 and M2
+    /// Subscriptions per socket in S5 and M2
     #[arg(long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub subscriptions: u32,
-    /// Writers, in S4, S5, S8 and X1
+    /// Number of writers in S4, S5, S8 and X1
     #[arg(long, value_name = "N", default_value = "32", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub writers: u32,
-    /// Rows of the large tables
+    /// Number of rows in the large tables
     #[arg(long, value_name = "N", default_value = "1000000", value_parser = clap::value_parser!(u64).range(1_000..))]
     pub rows: u64,
-    /// Open loop: so many operations begin each second, whether the server keeps up or not; latency counts from when each should have begun
+    /// Start this many operations per second (open loop); latency is measured from each operation's scheduled start
     #[arg(long, value_name = "PER_SECOND", value_parser = rate)]
     pub rate: Option<f64>,
-    /// Durability of the live scenarios
+    /// Durability mode of the live query scenarios
     #[arg(long, value_name = "MODE", default_value = "relaxed")]
     pub durability: String,
-    /// Do the same work at a peer that is up on this machine, in turns: `postgres[=URL]`, `stack[=PORT]` or `redis[=PORT]`
+    /// Also run the workload on a peer that is running on this machine: `postgres[=URL]`, `stack[=PORT]` or
+    /// `redis[=PORT]`
     #[arg(long, value_name = "NAME")]
     pub peer: Vec<Address>,
-    /// Keep the report
+    /// Save the report as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// The report for a browser, with plots
+    /// Save the report as an HTML page with charts
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
 }
 
 fn rate(text: &str) -> Result<f64, String> {
-    let rate: f64 = text.parse().map_err(|_| "a number is wanted".to_owned())?;
+    let rate: f64 = text.parse().map_err(|_| "expected a number".to_owned())?;
     if rate.is_finite() && rate > 0.0 {
         return Ok(rate);
     }
-    Err("more than 0 is wanted".to_owned())
+    Err("must be more than 0".to_owned())
 }
 
-/// A peer and where it is, as `NAME[=WHERE]`.
+/// The value of `--peer`: a system to compare with and its address, written as `NAME[=ADDRESS]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
-    /// As a URL or as `key=value` pairs of libpq.
+    /// A connection URL, or libpq `key=value` pairs.
     Postgres(String),
     /// The port on this machine.
     Stack(u16),
@@ -130,7 +131,7 @@ impl FromStr for Address {
             place.map_or(Ok(usual), |place| {
                 place
                     .parse()
-                    .map_err(|_| format!("`{place}` is not a port of this machine"))
+                    .map_err(|_| format!("`{place}` is not a valid port number"))
             })
         };
         match name {
@@ -145,7 +146,7 @@ impl FromStr for Address {
 impl fmt::Display for Address {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // It may hold a password.
+            // The connection string may contain a password.
             Self::Postgres(_) => formatter.write_str("postgres"),
             Self::Stack(port) => write!(formatter, "stack on port {port}"),
             Self::Redis(port) => write!(formatter, "redis on port {port}"),

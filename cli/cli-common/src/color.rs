@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use nu_ansi_term::{Color as AnsiColor, Style};
 
-/// When there are colours.
+/// The value of the `--color` option.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Color {
     /// On a terminal, unless NO_COLOR is set
@@ -12,7 +12,7 @@ pub enum Color {
     Never,
 }
 
-/// Whether there are colours.
+/// Whether output is coloured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Paint {
     Plain,
@@ -20,7 +20,7 @@ pub enum Paint {
 }
 
 impl Paint {
-    /// `text` in a style, or as it is.
+    /// Returns `text` in the given style, or unchanged if colours are off.
     #[must_use]
     pub fn apply(self, style: Style, text: &str) -> String {
         match self {
@@ -36,7 +36,7 @@ impl Paint {
     }
 }
 
-/// Whether something is coloured that does, or does not, go to a terminal.
+/// Decides whether to colour a stream, given the `--color` option and whether the stream is a terminal.
 #[must_use]
 pub fn paint(color: Color, terminal: bool) -> Paint {
     let colored = match color {

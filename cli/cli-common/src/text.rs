@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// `1 row`, `2 rows`.
+/// Formats a count with its noun, such as `1 row` or `2 rows`.
 #[must_use]
 pub fn counted(number: u64, thing: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {thing}{plural}")
 }
 
-/// An error with its causes, of which some libraries say nothing in their own text.
+/// Formats an error followed by its causes, because some libraries leave the cause out of their own message.
 #[must_use]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -25,7 +25,7 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// A text for a terminal that may hold something of somebody else's.
+/// Escapes characters in untrusted text that could control the terminal.
 #[must_use]
 pub fn harmless<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
     let text = text.into();
@@ -46,7 +46,7 @@ pub fn harmless<'a>(text: impl Into<Cow<'a, str>>) -> Cow<'a, str> {
     Cow::Owned(out)
 }
 
-/// Control characters but the end of a line, and those that turn the direction of what follows.
+/// Returns true for control characters other than newline, and for bidirectional formatting characters.
 fn is_harmful(c: char) -> bool {
     (c.is_control() && c != '\n') || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

@@ -1,10 +1,10 @@
-//! Tables as interfaces of TypeScript, in prettier's form.
+//! Renders tables as TypeScript interfaces, formatted as Prettier would.
 
 use std::collections::BTreeMap;
 
 use super::{Column, Error, Tables, Timestamps};
 
-/// The whole file.
+/// Returns the source of the generated file.
 pub fn code(namespace: &str, tables: &Tables, timestamps: Timestamps) -> Result<String, Error> {
     let mut names: BTreeMap<String, &str> = BTreeMap::new();
     for table in tables.keys() {
@@ -64,10 +64,10 @@ fn typescript_type(column: &Column, timestamps: Timestamps) -> Result<&'static s
     })
 }
 
-/// What the file calls by these names is no table.
+/// Type names that the generated file already uses, so a table's interface cannot have them.
 const TAKEN: [&str; 3] = ["Tables", "Date", "Uint8Array"];
 
-/// `typing_events` → `TypingEvents`.
+/// Converts a table name to PascalCase: `typing_events` becomes `TypingEvents`.
 fn interface_name(table: &str) -> String {
     let mut name = String::new();
     let mut at_start = true;
@@ -96,7 +96,7 @@ fn property(name: &str) -> String {
     if name.starts_with(is_start) && name.chars().all(is_part) {
         return name.to_owned();
     }
-    // A string of JSON is one of TypeScript.
+    // A JSON string is also a valid TypeScript string literal.
     serde_json::Value::from(name).to_string()
 }
 

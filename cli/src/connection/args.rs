@@ -3,20 +3,20 @@
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as ClapArgs};
 
-/// Which server, and as whom.
+/// The options that select the server and the credentials.
 #[derive(ClapArgs, Clone, Debug, Default)]
 #[command(next_help_heading = "Connection")]
 pub struct Connection {
-    /// Address of the server, such as http://127.0.0.1:8080
+    /// Server URL, such as http://127.0.0.1:8080
     #[arg(long, global = true, env = "KALAM_URL", value_name = "URL")]
     pub url: Option<String>,
-    /// Name or address of the server's machine
+    /// Server host name or IP address
     #[arg(long, short = 'H', global = true, value_name = "HOST")]
     pub host: Option<String>,
-    /// Its port [default: 8080]
+    /// Server port [default: 8080]
     #[arg(long, short = 'P', global = true, value_name = "PORT")]
     pub port: Option<u16>,
-    /// Who signs in
+    /// User name
     #[arg(
         long,
         short = 'u',
@@ -25,7 +25,7 @@ pub struct Connection {
         value_name = "NAME"
     )]
     pub user: Option<String>,
-    /// The password; without it the saved one is taken, or asked for
+    /// Password [default: the saved password, or a prompt]
     #[arg(
         long,
         global = true,
@@ -34,7 +34,7 @@ pub struct Connection {
         value_name = "PASSWORD"
     )]
     pub password: Option<String>,
-    /// A token instead of user and password
+    /// Access token to use instead of a user name and password
     #[arg(
         long,
         global = true,
@@ -43,7 +43,7 @@ pub struct Connection {
         value_name = "JWT"
     )]
     pub token: Option<String>,
-    /// A login that `kalam login` saved
+    /// Name of a login saved with `kalam login`
     #[arg(
         long,
         short = 'i',
@@ -54,7 +54,7 @@ pub struct Connection {
     pub instance: Option<String>,
 }
 
-/// Options that say the same in other ways, each with those that it excludes.
+/// Each option with the options that it conflicts with.
 const EXCLUSIVE: [(&str, &[&str]); 3] = [
     ("url", &["host", "port", "instance"]),
     ("instance", &["host", "port"]),
@@ -62,7 +62,8 @@ const EXCLUSIVE: [(&str, &[&str]); 3] = [
 ];
 
 impl Connection {
-    /// Drops what the environment says where options say it in another way. Only options can contradict each other.
+    /// Drops environment values that a command-line option overrides. Returns an error message if two command-line
+    /// options conflict.
     pub fn put_before_environment(&mut self, matches: &ArgMatches) -> Result<(), String> {
         let typed = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
         for (option, others) in EXCLUSIVE {
@@ -73,7 +74,7 @@ impl Connection {
             }
         }
         let keep = |value: &mut Option<String>, name: &str, others: &[&str]| {
-            // An empty variable says nothing.
+            // An empty environment variable counts as unset.
             let is_empty = value.as_deref() == Some("");
             if !typed(name) && (is_empty || others.iter().any(|other| typed(other))) {
                 *value = None;

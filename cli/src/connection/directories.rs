@@ -1,4 +1,4 @@
-//! Where the program keeps its files, after the XDG base directory specification.
+//! The directories for the CLI's files, following the XDG Base Directory Specification.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 const FOLDER: &str = "kalamdb";
 
-/// Folders of the user who runs the program. None without a home.
+/// The current user's KalamDB directories. Each is `None` if there is no home directory.
 #[derive(Clone, Debug, Default)]
 pub struct Folders {
-    /// Saved logins, and one file for each server that runs.
+    /// Holds the saved logins and one discovery file per running server.
     pub config: Option<PathBuf>,
-    /// Tokens, which come back when they are lost.
+    /// Holds cached tokens, which are safe to delete.
     pub cache: Option<PathBuf>,
-    /// The history of the prompt.
+    /// Holds the shell's history.
     pub state: Option<PathBuf>,
 }
 
@@ -42,11 +42,7 @@ impl Folders {
     }
 }
 
-/// Writes a file that only its owner can read: beside, then renamed, so that it is there whole or not at all.
-///
-/// # Errors
-///
-/// As the file system has them.
+/// Atomically replaces a file with one that only its owner can read, by writing a temporary file and renaming it.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
     let folder = path.parent().unwrap_or_else(|| Path::new("."));
     std::fs::create_dir_all(folder)?;
@@ -58,11 +54,7 @@ pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a file that only its owner can read, if there is none.
-///
-/// # Errors
-///
-/// As the file system has them.
+/// Creates a file that only its owner can read, unless it already exists.
 pub fn touch_private(path: &Path) -> io::Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)?;

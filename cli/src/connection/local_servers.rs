@@ -1,4 +1,5 @@
-//! Servers that run on this machine for the same person: each keeps a file in the user's configuration folder.
+//! Discovers the current user's servers on this machine. Each server writes a discovery file to the user's
+//! configuration directory.
 
 use std::path::PathBuf;
 
@@ -11,7 +12,7 @@ const SERVERS: &str = "servers";
 const ROOT_CREDENTIAL: &str = "root-credential";
 const DEFAULT_PORT: u16 = 8080;
 
-/// What a server says about itself, in `servers/<port>.json`.
+/// The contents of a server's discovery file, `servers/<port>.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct LocalServer {
     pub url: String,
@@ -21,7 +22,7 @@ pub struct LocalServer {
 }
 
 impl LocalServer {
-    /// Whether an address leads to it: the same port, at a name of this machine.
+    /// Returns whether a URL refers to this server: its own URL, or its port on a loopback host.
     #[must_use]
     pub fn is_at(&self, url: &str) -> bool {
         let names = ["127.0.0.1", "localhost", "[::1]"];
@@ -31,7 +32,7 @@ impl LocalServer {
                 .any(|name| url == format!("http://{name}:{}", self.port))
     }
 
-    /// The first password of root, if it is still kept and this person may read it.
+    /// Returns root's initial password, if the credential file still exists and is readable.
     #[must_use]
     pub fn root_password(&self) -> Option<String> {
         let text = std::fs::read_to_string(self.data_dir.join(ROOT_CREDENTIAL)).ok()?;
@@ -39,17 +40,17 @@ impl LocalServer {
     }
 
     fn runs(&self) -> bool {
-        // Other numbers stand for groups of processes.
+        // For `kill`, zero and negative ids refer to process groups.
         let Ok(pid @ 1..) = libc::pid_t::try_from(self.pid) else {
             return false;
         };
-        // SAFETY: signal 0 is never sent; the call only looks for the process.
+        // SAFETY: signal 0 sends nothing and only checks that the process exists.
         let found = unsafe { libc::kill(pid, 0) } == 0;
         found || std::io::Error::last_os_error().raw_os_error() == Some(libc::EPERM)
     }
 }
 
-/// Those that run, by port. A file that cannot be read describes none.
+/// Returns the running servers, sorted by port. Unreadable discovery files are skipped.
 #[must_use]
 pub fn running(folders: &Folders) -> Vec<LocalServer> {
     let Some(config) = &folders.config else {
@@ -68,7 +69,7 @@ pub fn running(folders: &Folders) -> Vec<LocalServer> {
     servers
 }
 
-/// The one to take when nothing says which: that at the usual port, or the only one.
+/// Chooses the default server: the one on the default port, or else the only one.
 ///
 /// # Errors
 ///

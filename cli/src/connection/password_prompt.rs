@@ -1,13 +1,15 @@
-//! The question for a password.
+//! Prompts for a password on the terminal.
 
 use std::io::{ErrorKind, IsTerminal as _};
 use std::mem::MaybeUninit;
 
 use crate::error::Error;
 
+/// Reads a password without echoing it.
+///
 /// # Errors
 ///
-/// [`Error::NoPassword`] where nobody can answer, [`Error::Interrupted`] after Ctrl-C.
+/// [`Error::NoPassword`] without a terminal, or [`Error::Interrupted`] after Ctrl-C.
 pub fn ask_password(user: &str, url: &str) -> Result<String, Error> {
     let nobody = || Error::NoPassword {
         user: user.to_owned(),
@@ -17,16 +19,16 @@ pub fn ask_password(user: &str, url: &str) -> Result<String, Error> {
     }
     let _deaf = IgnoredInterrupts::begin();
     let _quiet = QuietTerminal::begin();
-    rpassword::prompt_password(format!("Password of {user} at {url}: ")).map_err(
-        |error| match error.kind() {
+    rpassword::prompt_password(format!("Password for {user} at {url}: ")).map_err(|error| {
+        match error.kind() {
             ErrorKind::Interrupted => Error::Interrupted,
             _ => nobody(),
-        },
-    )
+        }
+    })
 }
 
-/// SIGINT does nothing while this lives. The question raises it at Ctrl-C before it gives the terminal back: the program
-/// would end and leave one that shows nothing of what is typed.
+/// A guard that ignores SIGINT. On Ctrl-C, `rpassword` raises SIGINT before it restores the terminal, so the process
+/// would exit and leave echo turned off.
 struct IgnoredInterrupts {
     before: libc::sigaction,
 }
@@ -34,7 +36,7 @@ struct IgnoredInterrupts {
 impl IgnoredInterrupts {
     fn begin() -> Self {
         let mut before = MaybeUninit::<libc::sigaction>::zeroed();
-        // SAFETY: zeros are a valid `sigaction`, and the call reads one and writes the other.
+        // SAFETY: an all-zero `sigaction` is valid, and the call reads the first pointer and writes the second.
         let before = unsafe {
             let mut ignore = MaybeUninit::<libc::sigaction>::zeroed().assume_init();
             ignore.sa_sigaction = libc::SIG_IGN;
@@ -47,13 +49,13 @@ impl IgnoredInterrupts {
 
 impl Drop for IgnoredInterrupts {
     fn drop(&mut self) {
-        // SAFETY: `before` is what the system gave.
+        // SAFETY: `before` is the value that `sigaction` returned.
         unsafe { libc::sigaction(libc::SIGINT, &raw const self.before, std::ptr::null_mut()) };
     }
 }
 
-/// The terminal hands over Ctrl-C as a character, and shows nothing. The question does the same, but only after it is on
-/// the screen: who answered at once would see what was typed, and press Ctrl-C in vain.
+/// A guard that turns off echo and delivers Ctrl-C as a character. `rpassword` does the same, but only after it has
+/// printed the prompt. Input typed in between would be echoed, and a Ctrl-C would be lost.
 struct QuietTerminal {
     before: libc::termios,
 }
@@ -61,7 +63,7 @@ struct QuietTerminal {
 impl QuietTerminal {
     fn begin() -> Option<Self> {
         let mut before = MaybeUninit::<libc::termios>::uninit();
-        // SAFETY: the call fills the `termios` if it gives 0.
+        // SAFETY: the call initialises the `termios` if it returns 0.
         let before = unsafe {
             if libc::tcgetattr(libc::STDIN_FILENO, before.as_mut_ptr()) != 0 {
                 return None;

@@ -1,4 +1,4 @@
-//! Logins that the user saved, and tokens of earlier sign-ins. Both files can be read by their owner only.
+//! Stores saved logins and cached access tokens. Both files are readable only by their owner.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -13,6 +13,7 @@ use crate::error::Error;
 const LOGINS: &str = "logins.toml";
 const TOKENS: &str = "tokens.json";
 
+/// A server URL with a user name and password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Login {
@@ -21,15 +22,17 @@ pub struct Login {
     pub password: String,
 }
 
-/// By name.
+/// The saved logins, keyed by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Logins(BTreeMap<String, Login>);
 
 impl Logins {
+    /// Reads the logins file. A missing file means that there are no logins.
+    ///
     /// # Errors
     ///
-    /// A file that cannot be read, or is no file of logins.
+    /// Fails if the file is unreadable or malformed.
     pub fn load(folders: &Folders) -> Result<Self, Error> {
         let Ok(path) = path(folders) else {
             return Ok(Self::default());
@@ -44,9 +47,11 @@ impl Logins {
         }
     }
 
+    /// Writes the logins file and returns its path.
+    ///
     /// # Errors
     ///
-    /// No home, or a file that cannot be written.
+    /// Fails if there is no home directory or the file cannot be written.
     pub fn save(&self, folders: &Folders) -> Result<PathBuf, Error> {
         let path = path(folders)?;
         let text = toml::to_string(self).map_err(|error| Error::Malformed {
@@ -64,7 +69,7 @@ impl Logins {
         self.0.get(name)
     }
 
-    /// The first for that address whose user will do.
+    /// Returns the first login for `url` whose user satisfies the predicate.
     pub fn find(&self, url: &str, fits: impl Fn(&str) -> bool) -> Option<&Login> {
         self.0
             .values()
@@ -92,7 +97,7 @@ fn path(folders: &Folders) -> Result<PathBuf, Error> {
         .ok_or(Error::NoHome)
 }
 
-/// Tokens by address, user and password. A file that is lost or damaged costs a sign-in.
+/// Cached access tokens, keyed by URL, user and password. Losing the file only costs another sign-in.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Tokens(BTreeMap<String, String>);
@@ -112,7 +117,7 @@ impl Tokens {
         self.0.get(&key(url, user, password)).map(String::as_str)
     }
 
-    /// Keeps a token if it is another one. Tokens of other passwords of this user go.
+    /// Caches a token if it has changed, and drops this user's tokens for other passwords.
     pub fn put(mut self, url: &str, user: &str, password: &str, token: &str, folders: &Folders) {
         let key = key(url, user, password);
         if self.0.get(&key).is_some_and(|known| known == token) {
@@ -122,7 +127,7 @@ impl Tokens {
         self.0.retain(|known, _| !known.starts_with(&prefix));
         self.0.insert(key, token.to_owned());
         if let (Some(folder), Ok(text)) = (&folders.cache, serde_json::to_string(&self)) {
-            // Without it the next start signs in again.
+            // If the write fails, the next run simply signs in again.
             let _ = write_private(&folder.join(TOKENS), &text);
         }
     }
@@ -132,8 +137,8 @@ fn prefix(url: &str, user: &str) -> String {
     format!("{user} {url} ")
 }
 
-/// A byte of the hash tells most passwords apart. All of it would tell whoever reads the file what a weak one is, which
-/// is worth more than the token beside it.
+/// Builds the cache key. One byte of the password's hash distinguishes most passwords. The full hash would let anyone
+/// who reads the file crack a weak password, which is worth more than the token.
 fn key(url: &str, user: &str, password: &str) -> String {
     let mut hasher = DefaultHasher::new();
     (url, user, password).hash(&mut hasher);

@@ -1,4 +1,5 @@
-//! What a fact about a server means. Reads nothing but what it is given, save for one file of a server on this machine.
+//! Evaluates facts about a server for `kalam doctor`. These functions do no I/O, except for looking for a local
+//! server's root credential file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,23 +9,23 @@ use kalam_link::{Json, QueryResult, Role};
 
 use super::Finding;
 
-// The interface that this client speaks.
+// The API version that this client uses.
 const API_VERSION: &str = "v1";
-// Order of times across machines is then visibly wrong.
+// With this much skew, timestamps from different machines are visibly out of order.
 const CLOCK_WARN: Duration = Duration::from_secs(1);
-// Tokens then end too early or too late by a part of their life that matters.
+// With this much skew, tokens expire noticeably early or late.
 const CLOCK_FAIL: Duration = Duration::from_secs(60);
 
-/// Both clocks, in microseconds since 1970.
+/// A reading of the local and the server's clock, in microseconds since 1970.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    /// Ours, when the question was sent.
+    /// The local time at which the request was sent.
     pub sent: i64,
     pub server: i64,
     pub round_trip: Duration,
 }
 
-/// Values as JSON, by name.
+/// The server's settings as JSON values, keyed by name.
 pub struct Settings(pub BTreeMap<String, String>);
 
 impl Settings {
@@ -37,21 +38,22 @@ impl Settings {
 pub fn versions(client: &str, server: &str, api: &str) -> Finding {
     let both = format!("client {client}, server {server}");
     if api != API_VERSION {
-        let message = format!("{both}: the server speaks {api}, this client {API_VERSION}");
+        let message =
+            format!("{both}: the server uses API {api}, but this client uses {API_VERSION}");
         return Finding::fail(
             "version",
             message,
-            "install the client of the server's version",
+            "install the client version that matches the server",
         );
     }
     if line(client) == line(server) {
         return Finding::ok("version", both);
     }
-    let hint = "they may fit; install the same version of both to be sure";
+    let hint = "these versions may be incompatible; install the same version of both";
     Finding::warn("version", both, hint)
 }
 
-/// What changes with each release that may break something: the first number that is not 0.
+/// Returns the part of a version that changes with a breaking release: up to the first non-zero number.
 fn line(version: &str) -> &str {
     let mut ends = version.match_indices('.').map(|(at, _)| at);
     let (major, minor) = (ends.next(), ends.next());
@@ -68,17 +70,17 @@ pub fn encryption(address: &str) -> Finding {
         return Finding::ok("encryption", "TLS");
     }
     if is_loopback(address) {
-        return Finding::ok("encryption", "none, and none is needed on one machine");
+        return Finding::ok("encryption", "none, which is fine on loopback");
     }
-    let hint = "put a proxy with TLS in front of the server and use its https:// address";
+    let hint = "put a TLS proxy in front of the server and use its https:// URL";
     Finding::fail(
         "encryption",
-        "password and rows cross the network in plain text",
+        "passwords and data are sent over the network in plain text",
         hint,
     )
 }
 
-/// Whether an address leads to this machine.
+/// Returns whether a URL refers to this machine.
 fn is_loopback(address: &str) -> bool {
     let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
     let authority = rest.split('/').next().unwrap_or_default();
@@ -98,12 +100,12 @@ pub fn clock(clock: Clock) -> Finding {
     let half = i64::try_from(clock.round_trip.as_micros() / 2).unwrap_or(i64::MAX);
     let difference = clock.server.saturating_sub(clock.sent.saturating_add(half));
     let apart = Duration::from_micros(difference.unsigned_abs());
-    // Where on its way the server looked at its clock is not known.
+    // The server read its clock at an unknown point during the round trip.
     let certain = apart.saturating_sub(Duration::from_micros(half.unsigned_abs()));
     let word = if difference < 0 { "behind" } else { "ahead" };
     let seconds = apart.as_secs_f64();
     let message = format!("the server is {seconds:.3} s {word}");
-    let hint = "set both clocks by NTP";
+    let hint = "synchronize both clocks with NTP";
     if certain >= CLOCK_FAIL {
         return Finding::fail("clock", message, hint);
     }
@@ -116,7 +118,8 @@ pub fn clock(clock: Clock) -> Finding {
 pub fn role(user: &str, role: Role, address: &str) -> Finding {
     let message = format!("{user} ({})", role.as_str());
     if role == Role::System && !is_loopback(address) {
-        let hint = "an account with fewer rights does for work from afar: CREATE USER … ROLE user";
+        let hint =
+            "use an account with fewer permissions for remote access: CREATE USER … ROLE user";
         return Finding::warn("role", message, hint);
     }
     Finding::ok("role", message)
@@ -129,8 +132,8 @@ pub fn settings(settings: &Settings) -> Vec<Finding> {
     let origins = settings.text("security.allowed_origins");
     let origins = origins.or_else(|| settings.0.get("security.allowed_origins").cloned());
     if origins.is_some_and(|origins| origins.contains("\"*\"")) {
-        let hint = "name the origins in security.allowed_origins";
-        let message = "pages of every origin may use the server";
+        let hint = "list the allowed origins in security.allowed_origins";
+        let message = "web apps from any origin can access the server";
         findings.push(Finding::warn("origins", message, hint));
     }
     findings
@@ -138,12 +141,23 @@ pub fn settings(settings: &Settings) -> Vec<Finding> {
 
 fn durability(settings: &Settings) -> Finding {
     match settings.text("durability").as_deref() {
-        Some("sync") => Finding::ok("durability", "sync: what is acknowledged is on disk"),
+        Some("sync") => Finding::ok(
+            "durability",
+            "sync: writes are on disk before they are acknowledged",
+        ),
         Some(other) => {
-            let message = format!("{other}: a power cut may take the last writes");
-            Finding::warn("durability", message, "durability = \"sync\" keeps them")
+            let message = format!("{other}: a power failure can lose the most recent writes");
+            Finding::warn(
+                "durability",
+                message,
+                "set durability = \"sync\" to prevent this",
+            )
         }
-        None => Finding::warn("durability", "not known", "the server does not tell it"),
+        None => Finding::warn(
+            "durability",
+            "unknown",
+            "the server does not report this setting",
+        ),
     }
 }
 
@@ -151,26 +165,23 @@ fn rate_limit(settings: &Settings, is_open: bool) -> Finding {
     let limit = settings.text("limits.statements_per_second");
     let limit = limit.or_else(|| settings.0.get("limits.statements_per_second").cloned());
     match limit.as_deref() {
-        _ if !is_open => Finding::ok(
-            "rate limit",
-            "none: the server listens to its own machine alone",
-        ),
+        _ if !is_open => Finding::ok("rate limit", "none: the server listens only on loopback"),
         Some("0") | None => {
             let hint = "set limits.statements_per_second";
             Finding::warn(
                 "rate limit",
-                "none, and the server listens to a network",
+                "none, and the server accepts network connections",
                 hint,
             )
         }
         Some(limit) => Finding::ok(
             "rate limit",
-            format!("{limit} statements a second and user"),
+            format!("{limit} statements per second per user"),
         ),
     }
 }
 
-/// The file with root's first password. Only a server on this machine has one that can be seen.
+/// Checks for the file that holds root's initial password. This is only possible for a server on this machine.
 pub fn root_credential(settings: &Settings, address: &str) -> Option<Finding> {
     if !is_loopback(address) {
         return None;
@@ -179,22 +190,23 @@ pub fn root_credential(settings: &Settings, address: &str) -> Option<Finding> {
     let file = Path::new(&folder).join("root-credential");
     if !file.is_absolute() {
         let message =
-            format!("not checked: the server's data folder is `{folder}`, from where it started");
-        let hint = "once root has a password of its own, delete root-credential there";
+            format!("not checked: the server's data directory `{folder}` is a relative path");
+        let hint = "change root's password, then delete root-credential in that directory";
         return Some(Finding::warn("root", message, hint));
     }
     if !file.exists() {
         return Some(Finding::ok(
             "root",
-            "no file with its first password was found",
+            "no file with the initial password was found",
         ));
     }
-    let message = format!("its first password is kept in {}", file.display());
-    let hint = "ALTER USER 'root' SET PASSWORD '…', then delete the file";
+    let message = format!("the initial password is still stored in {}", file.display());
+    let hint = "run ALTER USER 'root' SET PASSWORD '…', then delete the file";
     Some(Finding::warn("root", message, hint))
 }
 
-/// `services` holds the rows of `system.users` for the service accounts.
+/// Lists the service accounts that have no explicit impersonation setting. `services` holds their rows from
+/// `system.users`.
 pub fn impersonation(services: &QueryResult) -> Option<Finding> {
     let column = |name: &str| services.schema.iter().position(|field| field.name == name);
     let (name, setting) = (column("user_id")?, column("impersonation"));

@@ -1,4 +1,4 @@
-//! One cell as text: times in ISO 8601, bytes in base64, everything else as it is.
+//! Converts one value to text: dates and times as ISO 8601, bytes as base64, and everything else unchanged.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use kalam_link::{DataType, Json};
 const MICROS: i64 = 1_000_000;
 const SECONDS_A_DAY: i64 = 86_400;
 
-/// The text of a cell, in a form that the server takes back. None: NULL.
+/// Returns a value as text in a form that the server accepts as input, or `None` for NULL.
 #[must_use]
 pub fn text<'a>(cell: &'a Json, data_type: &DataType) -> Option<Cow<'a, str>> {
     let special = match data_type {
@@ -30,7 +30,7 @@ pub fn text<'a>(cell: &'a Json, data_type: &DataType) -> Option<Cow<'a, str>> {
     }
 }
 
-/// The text of a cell for a terminal: whatever could move its cursor or turn its direction is written as an escape.
+/// Returns a value as text for a terminal, with control and bidirectional characters escaped.
 #[must_use]
 pub fn shown<'a>(cell: &'a Json, data_type: &DataType, null: &'a str) -> Cow<'a, str> {
     match text(cell, data_type) {
@@ -39,7 +39,7 @@ pub fn shown<'a>(cell: &'a Json, data_type: &DataType, null: &'a str) -> Cow<'a,
     }
 }
 
-/// None beyond what the calendar of the library holds: the number of µs then stands for itself.
+/// Formats a timestamp. Returns `None` outside chrono's range, in which case the raw microseconds are shown.
 fn timestamp(micros: i64) -> Option<String> {
     let time = DateTime::from_timestamp_micros(micros)?;
     Some(time.to_rfc3339_opts(SecondsFormat::AutoSi, true))

@@ -1,4 +1,4 @@
-//! CSV after RFC 4180, but with lines that end in a line feed. NULL is an empty field, an empty text is `""`.
+//! CSV output as in RFC 4180, but with LF line endings. NULL is an empty field, and an empty string is `""`.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,5 @@
-//! Objects by column, cells as the server sends them: what JavaScript numbers cannot hold is a string.
+//! JSON and NDJSON output, with one object per row. Values appear as the server sends them, so numbers that JavaScript
+//! cannot represent are strings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -30,7 +31,8 @@ pub fn write_lines(rows: Rows<'_>, out: &mut dyn Write) -> io::Result<()> {
     Ok(())
 }
 
-/// Of columns with one name the first keeps it; the others are `name_2`, `name_3`, … as in kalam-link.
+/// Makes duplicate column names unique, as kalam-link does. The first keeps its name, and the others become `name_2`,
+/// `name_3` and so on.
 fn distinct_names(schema: &[Field]) -> Vec<String> {
     let written: BTreeSet<_> = schema.iter().map(|field| &field.name).collect();
     let mut counts = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Tables for documents, as GitHub's Markdown has them.
+//! Table output in GitHub Flavored Markdown.
 
 use std::io::{self, Write};
 
@@ -15,7 +15,7 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
             out,
         )?;
     }
-    // Without it the next table would be more rows of this one.
+    // Without a blank line, the next table would continue this one.
     out.write_all(b"\n")
 }
 
@@ -26,7 +26,7 @@ fn write_line(cells: impl Iterator<Item = String>, out: &mut dyn Write) -> io::R
     out.write_all(b"|\n")
 }
 
-/// A cell is one line, and a bar ends it.
+/// Escapes newlines and pipes, which would end a table cell.
 fn escape(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('|', "\\|")

@@ -1,4 +1,5 @@
-//! Aligned columns, and one line a cell. Widths are those of a terminal: two columns for CJK and emoji, none for marks.
+//! The aligned table format and the expanded format. Widths are measured in terminal columns: two for CJK and emoji,
+//! zero for combining marks.
 
 use std::io::{self, Write};
 
@@ -9,7 +10,7 @@ use unicode_width::UnicodeWidthStr as _;
 
 use crate::output::{Header, Rows, Style, harmless, shown};
 
-// The library's components in its order; a space leaves one out. A line below the header, one between columns.
+// A `comfy_table` preset, in which a space omits a border. It draws a line under the header and between columns.
 const LINES: &str = "     ─┼ │          ";
 
 pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<()> {
@@ -30,7 +31,7 @@ pub fn write(rows: Rows<'_>, style: &Style, out: &mut dyn Write) -> io::Result<(
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    // Without a column there is nothing to align.
+    // A result without columns prints nothing.
     if !rows.schema.is_empty() {
         writeln!(out, "{}", table.trim_fmt())?;
     }

@@ -1,5 +1,5 @@
-//! What may come next: commands after a backslash, tables where a table is named, columns of the tables that the
-//! statement names, keywords and functions elsewhere.
+//! Tab completion. It suggests meta-commands after a backslash and tables where a table name is expected. Elsewhere it
+//! suggests keywords, functions and the columns of the statement's tables.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,12 @@ use crate::repl::schema_cache::{Schema, Shared};
 use crate::shell::meta_command::Command;
 use crate::shell::quoted;
 
-/// Words after which a table is named.
+/// Keywords that are followed by a table name.
 const BEFORE_TABLE: &[&str] = &[
     "FROM", "JOIN", "INTO", "UPDATE", "TABLE", "DESCRIBE", "TO", "VIEW",
 ];
 
+/// Reedline's completer, backed by the schema cache.
 pub struct SqlCompleter {
     schema: Shared,
 }
@@ -45,7 +46,7 @@ impl Completer for SqlCompleter {
     }
 }
 
-/// What may stand from `start` to the cursor.
+/// Completions, with their descriptions, that replace the text from `start` to the cursor.
 #[derive(Debug, PartialEq, Eq)]
 struct Candidates {
     start: usize,
@@ -114,15 +115,17 @@ fn starts_with(item: &str, typed: &str) -> bool {
         .is_some_and(|start| start.eq_ignore_ascii_case(typed))
 }
 
-/// The statement that begins at `begin`, with what follows the cursor: `SELECT | FROM t` knows the columns of t.
+/// Returns the whole statement that starts at `begin`, including the text after the cursor. `SELECT | FROM t` needs it
+/// to find `t`.
 fn whole_statement(line: &str, begin: usize) -> &str {
     let rest = line.get(begin..).unwrap_or_default();
     split(rest).next().map_or(rest, |statement| statement.text)
 }
 
+/// The kind of name that is expected at the cursor.
 #[derive(Debug, PartialEq, Eq)]
 enum Context {
-    /// After `name.`
+    /// A column or a table, after `name.`.
     Member(String),
     Table,
     Namespace,
@@ -143,13 +146,13 @@ impl Context {
     }
 }
 
-/// Whether a table is named after these pieces: behind a word that says so, or a comma in the list of FROM.
+/// Returns whether a table name comes next: after a keyword that introduces one, or after a comma in a FROM list.
 fn is_before_table(code: &[(Piece, &str)]) -> bool {
     let code = without_if_exists(code);
     match code {
         [.., (_, "\\"), (_, command)] => ["d", "di"].contains(command),
         [.., (_, before), (_, word)] if is(before, &["DO"]) && is(word, &["UPDATE"]) => false,
-        // Elsewhere it is an order.
+        // `DESC` means DESCRIBE only as the first word. Elsewhere it is a sort order.
         [(_, word)] if is(word, &["DESC"]) => true,
         [.., (Piece::Word, word)] => is(word, BEFORE_TABLE),
         [list @ .., (_, ",")] => is_in_from_list(list),
@@ -166,7 +169,7 @@ fn is_before_namespace(code: &[(Piece, &str)]) -> bool {
     }
 }
 
-/// `DROP TABLE IF EXISTS` names the same as `DROP TABLE`.
+/// Strips a trailing `IF EXISTS`, so that `DROP TABLE IF EXISTS` completes like `DROP TABLE`.
 fn without_if_exists<'a, 'b>(code: &'a [(Piece, &'b str)]) -> &'a [(Piece, &'b str)] {
     match code {
         [rest @ .., (_, first), (_, exists)] if is(first, &["IF"]) && is(exists, &["EXISTS"]) => {
@@ -180,11 +183,11 @@ fn is(word: &str, any: &[&str]) -> bool {
     any.iter().any(|known| known.eq_ignore_ascii_case(word))
 }
 
-/// Whether the last clause that begins there is FROM, and no parenthesis is open since.
+/// Returns whether the last clause is FROM and its parentheses are balanced.
 fn is_in_from_list(code: &[(Piece, &str)]) -> bool {
     let begins_clause = |index: usize| {
         let (piece, word) = code[index];
-        // `t.from` is a column; in `SELECT t. FROM x` the name is still to be written.
+        // In `t.from`, `from` is a column. In `SELECT t. FROM x`, the column name has not been typed yet.
         let follows =
             |before: &str| before == "." && before.as_bytes().as_ptr_range().end == word.as_ptr();
         let is_name = index > 0 && follows(code[index - 1].1);
@@ -200,7 +203,7 @@ fn is_in_from_list(code: &[(Piece, &str)]) -> bool {
     code[begin].1.eq_ignore_ascii_case("FROM") && count("(") == count(")")
 }
 
-/// Tables that a statement names, by alias, or by their own name.
+/// Returns the tables that a statement references, keyed by both alias and name.
 fn tables_of(statement: &str) -> BTreeMap<String, (Option<String>, String)> {
     let code: Vec<(Piece, &str)> = pieces(statement)
         .filter(|(piece, _)| !matches!(piece, Piece::Space | Piece::Comment))
@@ -222,7 +225,7 @@ fn tables_of(statement: &str) -> BTreeMap<String, (Option<String>, String)> {
         let dotted = matches!(code.get(index + 2), Some((_, ".")));
         let (table, mut next) = match name(index + 3) {
             Some(second) if dotted => ((Some(first), second), index + 4),
-            // The table of that namespace is still to be written.
+            // Only the namespace has been typed so far.
             None if dotted => continue,
             _ => ((None, first), index + 2),
         };
@@ -240,7 +243,7 @@ fn tables_of(statement: &str) -> BTreeMap<String, (Option<String>, String)> {
     tables
 }
 
-/// A name as the server keeps it.
+/// Normalizes an identifier as the server does: removes its quotes, or else folds it to lower case.
 fn unquoted(name: &str) -> String {
     match name.strip_prefix('"') {
         Some(inner) => inner.trim_end_matches('"').replace("\"\"", "\""),
@@ -248,7 +251,7 @@ fn unquoted(name: &str) -> String {
     }
 }
 
-/// Columns of the table called `of`, or tables of that namespace.
+/// Returns the columns of the table called `of`, or else the tables of the namespace with that name.
 fn members(
     of: &str,
     tables: &BTreeMap<String, (Option<String>, String)>,
@@ -289,7 +292,7 @@ fn columns_of(tables: &BTreeMap<String, (Option<String>, String)>, schema: &Sche
     all
 }
 
-/// Whole names, and namespaces alone.
+/// Returns qualified table names, unqualified table names and namespaces.
 fn table_names(schema: &Schema) -> Vec<String> {
     let whole = schema.namespaces.iter().flat_map(|(namespace, tables)| {
         tables
@@ -333,7 +336,7 @@ mod tests {
         }
     }
 
-    /// `|` is the cursor. At least these come, and nothing of `not`.
+    /// Asserts that the completions at the cursor `|` include all of `expected` and none of `not`.
     fn check(line: &str, expected: &[&str], not: &[&str]) {
         let position = line.find('|').unwrap();
         let line = line.replacen('|', "", 1);

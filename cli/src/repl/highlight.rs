@@ -1,4 +1,4 @@
-//! Colours of a line while it is typed.
+//! Syntax highlighting for the line being edited.
 
 use kalam_link::core::statements::{Open, Piece, pieces};
 use nu_ansi_term::{Color, Style};

@@ -1,4 +1,4 @@
-//! What was typed, kept for the next time. A statement with a password is not.
+//! The persistent input history. Statements that contain a password are not saved.
 
 use kalam_link::core::statements::{Piece, pieces};
 use reedline::{
@@ -11,11 +11,11 @@ use crate::error::Error;
 const FILE: &str = "history";
 const ENTRIES_MAX: usize = 10_000;
 
-/// None without a folder for it.
+/// Opens the history file, or returns `None` if there is no state directory.
 ///
 /// # Errors
 ///
-/// A file that cannot be written.
+/// Fails if the file cannot be written.
 pub fn open(folders: &Folders) -> std::result::Result<Option<Box<dyn History>>, Error> {
     let Some(path) = folders.state.as_ref().map(|folder| folder.join(FILE)) else {
         return Ok(None);
@@ -30,9 +30,10 @@ pub fn open(folders: &Folders) -> std::result::Result<Option<Box<dyn History>>, 
     }
 }
 
+/// A history that skips entries containing secrets.
 struct Discreet(FileBackedHistory);
 
-/// Whether a line says a password or a credential.
+/// Returns whether a line contains a keyword that introduces a password or a credential.
 fn has_secret(line: &str) -> bool {
     let secret = ["PASSWORD", "CREDENTIALS", "OAUTH"];
     let mut words = pieces(line).filter(|(piece, _)| *piece == Piece::Word);

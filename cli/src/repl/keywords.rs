@@ -1,6 +1,6 @@
-//! Words of the language, for colours and completion.
+//! SQL keywords, type names and function names for highlighting and completion.
 
-/// Words of the language, each as it is suggested.
+/// Keywords, spelled as they are suggested.
 pub const KEYWORDS: &[&str] = &[
     "ACCESS",
     "ACK",
@@ -135,7 +135,7 @@ pub const TYPES: &[&str] = &[
     "UUID",
 ];
 
-/// Functions, as they are suggested.
+/// Function names, spelled as they are suggested.
 pub const FUNCTIONS: &[&str] = &[
     "abs",
     "avg",

@@ -1,4 +1,5 @@
-//! What there is on the server, for completion: loaded behind the prompt, without a planner.
+//! A cache of the server's namespaces, tables and columns, for completion. It loads in the background, using statements
+//! that need no query planner.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -8,31 +9,31 @@ use kalam_link::{Client, Error};
 
 use crate::shell::{names, quoted};
 
-/// Statements in one request.
+/// Number of statements per request.
 const BATCH: usize = 100;
 
-/// Namespaces with their tables, and these with their columns.
+/// Column names, keyed by namespace and table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schema {
     pub namespaces: BTreeMap<String, BTreeMap<String, Vec<String>>>,
 }
 
-/// The schema that the completer and the loader share.
+/// The cached schema, shared by the completer and the background loader.
 #[derive(Clone, Debug, Default)]
 pub struct Shared(Arc<(Mutex<State>, Condvar)>);
 
 #[derive(Debug, Default)]
 struct State {
     schema: Arc<Schema>,
-    /// Loads that have not ended.
+    /// Number of loads in flight.
     loading: usize,
 }
 
-/// Whoever presses Tab at once would rather wait than be told that there is nothing; but never for long.
+/// The longest that Tab waits for a load. A short wait is better than offering no completions.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Shared {
-    /// What is there, after the loads that are under way.
+    /// Returns the schema, after waiting briefly for loads in flight.
     #[must_use]
     pub fn get(&self) -> Arc<Schema> {
         let (state, ended) = &*self.0;
@@ -48,11 +49,12 @@ impl Shared {
         ended.notify_all();
     }
 
-    /// Loads it anew in the background. If that fails, the old one stays: a statement will say what is wrong.
+    /// Reloads the schema in the background. On failure the old schema stays, and the user's next statement reports the
+    /// problem.
     pub fn load(&self, client: &Client) {
         let (shared, client) = (self.clone(), client.clone());
         self.change(|state| state.loading += 1);
-        // Ends by itself; when the program ends before, nobody misses it.
+        // The task is detached: it finishes by itself, and nothing is lost if the process exits first.
         tokio::spawn(async move {
             let loaded = load(&client).await;
             shared.change(|state| {
@@ -96,7 +98,7 @@ async fn load(client: &Client) -> Result<Schema, Error> {
     Ok(schema)
 }
 
-/// The texts of one column of each statement's result.
+/// Runs the statements in one request, and returns the strings in one column of each result.
 async fn ask(
     client: &Client,
     statements: impl Iterator<Item = String>,

@@ -8,17 +8,17 @@ use kalam_cli_common::color::Color;
 use crate::output::Format;
 use crate::shell::OnError;
 
-/// What runs, and how its results look.
+/// The options for running SQL and displaying its results.
 #[derive(ClapArgs, Clone, Debug)]
 #[command(next_help_heading = "Statements")]
 pub struct Script {
-    /// Run statements or a \command and exit; may be repeated
+    /// Run SQL or a \command and exit; can be repeated
     #[arg(long, short = 'c', value_name = "SQL")]
     pub command: Vec<String>,
-    /// Run a file, or standard input for `-`, and exit; may be repeated
+    /// Run a file (`-` for standard input) and exit; can be repeated
     #[arg(long, short = 'f', value_name = "FILE")]
     pub file: Vec<PathBuf>,
-    /// Value of $1, $2, … in the order given: JSON where it reads as such, else text
+    /// Value for $1, $2, … in order; parsed as JSON if possible, otherwise a string
     #[arg(
         long = "param",
         short = 'p',
@@ -26,13 +26,13 @@ pub struct Script {
         allow_hyphen_values = true
     )]
     pub params: Vec<String>,
-    /// Value of :NAME in statements
+    /// Set a variable that statements use as :NAME
     #[arg(long = "set", short = 'v', value_name = "NAME=VALUE", value_parser = assignment)]
     pub variables: Vec<(String, String)>,
-    /// Namespace of names without one
+    /// Default namespace for unqualified names
     #[arg(long, short = 'n', value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// How results are written
+    /// Output format
     #[arg(
         long,
         short = 'F',
@@ -44,24 +44,24 @@ pub struct Script {
     /// Write results to a file instead of standard output
     #[arg(long, short = 'o', value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// What follows a statement that failed
+    /// Action to take when a statement fails
     #[arg(long, value_enum, default_value = "stop", value_name = "ACTION")]
     pub on_error: OnError,
-    /// Do not ask before statements that change or drop a whole table
+    /// Do not ask for confirmation before changing or dropping a whole table
     #[arg(long, short = 'y')]
     pub yes: bool,
-    /// Only results and errors: no counts, no messages
+    /// Print only results and errors, without row counts or messages
     #[arg(long, short = 'q')]
     pub quiet: bool,
     /// Show how long each statement took
     #[arg(long)]
     pub timing: bool,
-    /// Colours
+    /// When to use colours
     #[arg(long, value_enum, default_value = "auto", value_name = "WHEN")]
     pub color: Color,
 }
 
-/// One thing to run, in the order in which `-c` and `-f` stood.
+/// One `-c` or `-f` argument. Sources run in command-line order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     Text(String),
@@ -83,9 +83,11 @@ impl Script {
 }
 
 fn assignment(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("NAME=VALUE is wanted")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     if !crate::script_parser::is_variable_name(name) {
-        return Err(format!("`{name}` is not a name: letters, digits and _ are"));
+        return Err(format!(
+            "`{name}` is not a valid variable name: use letters, digits and _"
+        ));
     }
     Ok((name.to_owned(), value.to_owned()))
 }

@@ -1,4 +1,4 @@
-//! Statements behind the commands that describe what there is.
+//! The SQL behind the meta-commands that list database objects.
 
 use kalam_link::{Json, QueryResult, SqlResponse};
 
@@ -13,11 +13,7 @@ pub const JOBS: &str = "SELECT job_id, job_type, status, message, progress, crea
 pub const LIVE_QUERIES: &str = "SELECT live_id, user_id, namespace_id, table_name, status, query, changes, \
     created_at FROM system.live ORDER BY created_at";
 
-/// Tables of all namespaces that the caller sees. No planner takes part.
-///
-/// # Errors
-///
-/// The server's.
+/// Lists the tables in every namespace that the caller can see, without using the query planner.
 pub async fn tables(shell: &mut Shell) -> Result<(), Error> {
     let namespaces = names(&shell.query("SHOW NAMESPACES").await?, 0);
     if namespaces.is_empty() {
@@ -48,7 +44,7 @@ fn rows_of(result: QueryResult) -> Vec<Vec<Json>> {
     result.rows.unwrap_or_default()
 }
 
-/// The texts of one column of the first result.
+/// Returns the strings in one column of the first result.
 #[must_use]
 pub fn names(response: &SqlResponse, column: usize) -> Vec<String> {
     let rows = response
@@ -62,7 +58,7 @@ pub fn names(response: &SqlResponse, column: usize) -> Vec<String> {
     cells.map(str::to_owned).collect()
 }
 
-/// A name as a statement writes it: without quotes where it needs none.
+/// Quotes an identifier if it needs quotes.
 #[must_use]
 pub fn quoted(name: &str) -> String {
     let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';

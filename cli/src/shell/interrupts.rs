@@ -1,4 +1,4 @@
-//! Ctrl-C. It is heard from the beginning of a session, so that none is lost between two things that wait for it.
+//! Ctrl-C handling. The listener runs for the whole session, so that a signal between two waits is not lost.
 
 use std::future::Future;
 
@@ -7,20 +7,20 @@ use tokio::sync::watch;
 
 use crate::error::Error;
 
-/// How often Ctrl-C was pressed, and how often that was noticed.
+/// A counter of Ctrl-C presses that remembers which ones have been handled.
 #[derive(Clone, Debug)]
 pub struct Interrupts(watch::Receiver<u64>);
 
 impl Interrupts {
-    /// Listens from now on, within a runtime.
+    /// Starts listening for SIGINT. Must be called inside a Tokio runtime.
     ///
     /// # Errors
     ///
-    /// [`Error::Terminal`] where the system does not let it.
+    /// [`Error::Terminal`] if the signal handler cannot be installed.
     pub fn listen() -> Result<Self, Error> {
         let mut signal = signal(SignalKind::interrupt()).map_err(Error::Terminal)?;
         let (pressed, receiver) = watch::channel(0);
-        // Ends with the program.
+        // The task runs until the process exits.
         tokio::spawn(async move {
             while signal.recv().await.is_some() {
                 pressed.send_modify(|count| *count += 1);
@@ -29,16 +29,16 @@ impl Interrupts {
         Ok(Self(receiver))
     }
 
-    /// What was pressed so far is dealt with.
+    /// Marks all earlier presses as handled.
     pub fn forget(&mut self) {
         self.0.mark_unchanged();
     }
 
-    /// Ends a future at Ctrl-C, also at one that was pressed before and that nobody has [forgotten](Self::forget).
+    /// Runs a future and cancels it on Ctrl-C, including an earlier press that has not been cleared.
     ///
     /// # Errors
     ///
-    /// [`Error::Interrupted`], and the future's own.
+    /// [`Error::Interrupted`], or the future's own error.
     pub async fn end<T>(&self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let mut pressed = self.0.clone();
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Queries that stay: each change as it comes, the rows as they are, or the messages of a topic.
+//! Streaming commands: a subscription's changes, a full-screen live query, and a topic's messages.
 
 mod changes;
 mod full_screen;
@@ -13,7 +13,7 @@ pub use changes::follow;
 pub use full_screen::{leave_screen, screen};
 pub use topic_messages::consume;
 
-/// Whether a statement is one that follows a query.
+/// Returns whether a statement is a SUBSCRIBE.
 #[must_use]
 pub fn is_subscription(sql: &str) -> bool {
     let mut words = words(sql);
@@ -22,7 +22,7 @@ pub fn is_subscription(sql: &str) -> bool {
         .is_some_and(|word| word.eq_ignore_ascii_case("SUBSCRIBE"))
 }
 
-/// What `\subscribe` was given, as a statement.
+/// Converts the argument of `\subscribe` to a SUBSCRIBE statement.
 #[must_use]
 pub fn subscription_of(sql: &str) -> String {
     let sql = sql.trim().trim_end_matches(';');
@@ -38,7 +38,8 @@ fn words(sql: &str) -> impl Iterator<Item = &str> {
         .map(|(_, word)| word)
 }
 
-/// Live queries go without a namespace of their own: puts it before the name of the table if that has none.
+/// Substitutes variables and qualifies the table name with the session's namespace, because live queries carry no
+/// default namespace.
 fn qualified(sql: &str, shell: &Shell) -> Result<String, Error> {
     let sql = crate::script_parser::substitute(sql, &shell.variables)?;
     let Some(namespace) = &shell.namespace else {
@@ -48,7 +49,7 @@ fn qualified(sql: &str, shell: &Shell) -> Result<String, Error> {
     Ok(qualify(&sql, &namespace).unwrap_or(sql))
 }
 
-/// None if the name has a namespace, or no name is found.
+/// Prefixes the table name with `namespace`. Returns `None` if the name is already qualified or is not found.
 fn qualify(sql: &str, namespace: &str) -> Option<String> {
     let selects = words(sql).any(|word| word.eq_ignore_ascii_case("SELECT"));
     let before = if selects { "FROM" } else { "TO" };
@@ -75,6 +76,7 @@ fn qualify(sql: &str, namespace: &str) -> Option<String> {
     Some(format!("{}{namespace}.{}", &sql[..found], &sql[found..]))
 }
 
+/// The token that the search for the table name expects next.
 #[derive(Clone, Copy)]
 enum Next {
     Keyword,

@@ -1,4 +1,4 @@
-//! The grammar of `\commands`: declared once, for parsing, help and completion.
+//! The meta-commands (`\commands`), defined once for parsing, help and completion.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use clap::{CommandFactory as _, Parser, ValueEnum};
 use crate::error::Error;
 use crate::output::Format;
 
-/// One `\command`.
+/// A parsed meta-command.
 #[derive(Parser, Clone, Debug, PartialEq)]
 #[command(
     name = "",
@@ -17,25 +17,25 @@ use crate::output::Format;
     disable_help_subcommand = true
 )]
 pub enum Command {
-    /// List the commands, or explain one
+    /// List the commands, or show help for one
     #[command(name = "?", alias = "help")]
     Help { command: Option<String> },
-    /// Leave
+    /// Quit
     #[command(name = "q", alias = "quit")]
     Quit,
-    /// Sign in elsewhere: a saved login or an address, and a user
+    /// Connect to a saved login or a URL, optionally as another user
     #[command(name = "connect", visible_alias = "c")]
     Connect { to: String, user: Option<String> },
-    /// Show where you are connected, and as whom
+    /// Show the current server and user
     #[command(name = "conninfo")]
     ConnectionInfo,
-    /// List saved logins and servers of this machine
+    /// List saved logins and local servers
     #[command(name = "l")]
     Instances,
     /// List namespaces
     #[command(name = "dn")]
     Namespaces,
-    /// List tables, of one namespace or of all
+    /// List the tables in one namespace or in all
     #[command(name = "dt")]
     Tables { namespace: Option<String> },
     /// Describe a table, or list tables
@@ -44,35 +44,35 @@ pub enum Command {
     /// List users
     #[command(name = "du")]
     Users,
-    /// List indexes, of one table or of all
+    /// List the indexes of one table or of all
     #[command(name = "di")]
     Indexes { table: Option<String> },
-    /// List jobs of the server
+    /// List background jobs
     #[command(name = "dj")]
     Jobs,
     /// List live queries
     #[command(name = "dlive")]
     LiveQueries,
-    /// Results with one line a cell
+    /// Toggle expanded output, with one line per value
     #[command(name = "x")]
     Expanded { state: Option<Switch> },
     /// Show how long statements take
     #[command(name = "timing")]
     Timing { state: Option<Switch> },
-    /// Only rows: no names of columns, no counts
+    /// Show only rows, without column names or counts
     #[command(name = "t")]
     TuplesOnly { state: Option<Switch> },
-    /// Choose how results are written
+    /// Show or set the output format
     #[command(name = "format")]
     Format { format: Option<Format> },
-    /// Show or change how results look
+    /// Show or change display settings
     #[command(name = "pset")]
     Setting {
         name: Option<Setting>,
         #[arg(allow_hyphen_values = true)]
         value: Option<String>,
     },
-    /// Write results to a file or |program; without a name to the screen
+    /// Send results to a file or |program, or back to the screen
     #[command(name = "o")]
     Output { target: Option<String> },
     /// Copy rows: NS.TABLE [(COLUMNS)] from|to 'FILE', (SELECT …) to 'FILE'
@@ -81,13 +81,13 @@ pub enum Command {
     /// Run a file
     #[command(name = "i")]
     Include { file: PathBuf },
-    /// Edit the statement before it, the last one, or a file, and run it if it changed
+    /// Edit the current or last statement, or a file, and run it if it changed
     #[command(name = "e")]
     Edit { file: Option<PathBuf> },
-    /// Run the statement before it, or the last one; results into a file or |program
+    /// Run the current or last statement, optionally into a file or |program
     #[command(name = "g")]
     Run { target: Option<String> },
-    /// As \g, with one line a cell
+    /// Like \g, with expanded output
     #[command(name = "gx")]
     RunExpanded,
     /// Show or set variables, which statements use as :NAME, :'NAME' and :"NAME"
@@ -97,10 +97,10 @@ pub enum Command {
         #[arg(allow_hyphen_values = true)]
         value: Vec<String>,
     },
-    /// Forget a variable
+    /// Remove a variable
     #[command(name = "unset")]
     Unset { name: String },
-    /// Repeat the statement before it, or the last one, every so many seconds
+    /// Repeat the current or last statement at an interval
     #[command(name = "watch")]
     Watch { seconds: Option<f64> },
     /// Print each change of a query until Ctrl-C
@@ -109,13 +109,13 @@ pub enum Command {
         #[arg(allow_hyphen_values = true)]
         sql: String,
     },
-    /// Keep the rows of a query on the screen until Ctrl-C
+    /// Show the live rows of a query full-screen until Ctrl-C
     #[command(name = "live")]
     Live {
         #[arg(allow_hyphen_values = true)]
         sql: String,
     },
-    /// Print and acknowledge the messages of a topic, as a worker of a group, until Ctrl-C
+    /// Print and acknowledge a topic's messages for a consumer group until Ctrl-C
     #[command(name = "consume")]
     Consume { topic: String, group: String },
     /// Show how a query is executed
@@ -124,13 +124,13 @@ pub enum Command {
         #[arg(allow_hyphen_values = true)]
         sql: String,
     },
-    /// Ask the server how it is
+    /// Show the server's health
     #[command(name = "health")]
     Health,
     /// Show the nodes of the cluster
     #[command(name = "cluster")]
     Cluster,
-    /// Print a text
+    /// Print text
     #[command(name = "echo")]
     Echo {
         #[arg(allow_hyphen_values = true)]
@@ -138,36 +138,37 @@ pub enum Command {
     },
 }
 
+/// The argument of a toggle command.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Switch {
     On,
     Off,
 }
 
-/// What `\pset` changes.
+/// A display setting that `\pset` changes.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
-    /// The text for NULL
+    /// Text to show for NULL
     Null,
-    /// Long results through a pager: on, off
+    /// Use a pager for long results: on, off
     Pager,
-    /// Names of columns: on, off
+    /// Show column names: on, off
     Header,
-    /// As \format
+    /// Same as \format
     Format,
 }
 
-/// Commands whose argument is the rest of the line, as it is.
+/// Commands whose argument is the unparsed rest of the line.
 const RAW: [&str; 7] = ["copy", "subscribe", "live", "explain", "d", "di", "dt"];
-/// Commands whose argument is so if it begins with a bar: the command line of a program.
+/// Commands whose argument is an unparsed shell command if it starts with `|`.
 const PIPES: [&str; 2] = ["o", "g"];
 
 impl Command {
-    /// Reads a line without its backslash.
+    /// Parses a meta-command line without its leading backslash.
     ///
     /// # Errors
     ///
-    /// [`Error::UnknownCommand`], or [`Error::Command`] that says how it is used.
+    /// [`Error::UnknownCommand`], or [`Error::Command`] with the command's usage.
     pub fn parse(line: &str) -> Result<Self, Error> {
         let line = line.trim().trim_end_matches(';').trim_end();
         let (name, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -190,7 +191,7 @@ impl Command {
         })
     }
 
-    /// Whether it does something with the statement that stands before it.
+    /// Returns whether the command consumes the unterminated statement before it.
     #[must_use]
     pub fn takes_statement(&self) -> bool {
         matches!(
@@ -199,7 +200,7 @@ impl Command {
         )
     }
 
-    /// Names and what they do, for lists.
+    /// Returns the usage and the description of every command, for `\?`.
     #[must_use]
     pub fn all() -> Vec<(String, String)> {
         let grammar = Self::command();
@@ -209,7 +210,7 @@ impl Command {
             .collect()
     }
 
-    /// Names alone, for completion.
+    /// Returns the name and the description of every command, for completion.
     #[must_use]
     pub fn names() -> Vec<(String, String)> {
         let grammar = Self::command();
@@ -219,7 +220,7 @@ impl Command {
             .collect()
     }
 
-    /// The explanation of one command.
+    /// Returns the detailed help for one command.
     #[must_use]
     pub fn explanation(name: &str) -> Option<String> {
         let name = name.trim_start_matches('\\');
@@ -272,7 +273,7 @@ fn about(command: &clap::Command) -> String {
         .unwrap_or_default()
 }
 
-/// Words apart by white space, or in quotes: `'it''s'`, `"a b"`.
+/// Splits arguments on whitespace, honouring quotes such as `'it''s'` and `"a b"`.
 fn split_words(text: &str) -> Result<Vec<String>, Error> {
     let mut words = Vec::new();
     let mut chars = text.chars().peekable();

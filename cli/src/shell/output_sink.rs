@@ -1,4 +1,4 @@
-//! Where results go: standard output, with a pager where that helps, a file, or a program.
+//! The destination of results: standard output (with a pager if needed), a file or a command.
 
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal as _, Write};
@@ -10,11 +10,12 @@ use unicode_width::UnicodeWidthStr as _;
 use crate::error::Error;
 use crate::shell::Pager;
 
-/// What a shell ends with that does not find a program, or may not run it.
+/// The exit codes of `sh` for a command that is not executable or not found.
 const NOT_RUN: [i32; 2] = [126, 127];
-/// Leaves when everything fits on one screen, keeps colours, cuts long lines instead of wrapping them.
+/// The default pager. It exits if the output fits on one screen, keeps colours and truncates long lines.
 const DEFAULT_PAGER: &str = "less -SRFX";
 
+/// The current destination of results.
 #[derive(Debug)]
 pub enum Sink {
     Stdout,
@@ -22,7 +23,7 @@ pub enum Sink {
         path: PathBuf,
         writer: BufWriter<File>,
     },
-    /// `\o |program`, `\g |program`.
+    /// A command started by `\o |program` or `\g |program`.
     Program {
         name: String,
         child: Child,
@@ -30,11 +31,11 @@ pub enum Sink {
 }
 
 impl Sink {
-    /// A file, or `|program`.
+    /// Opens a file, or starts a command if `target` begins with `|`.
     ///
     /// # Errors
     ///
-    /// [`Error::Write`], [`Error::Program`].
+    /// [`Error::Write`] or [`Error::Program`].
     pub fn to(target: &str) -> Result<Self, Error> {
         match target.strip_prefix('|') {
             Some(program) => Self::program(program.trim()),
@@ -42,6 +43,8 @@ impl Sink {
         }
     }
 
+    /// Creates or truncates a file.
+    ///
     /// # Errors
     ///
     /// [`Error::Write`].
@@ -56,6 +59,8 @@ impl Sink {
         })
     }
 
+    /// Starts a command that reads the results from its standard input.
+    ///
     /// # Errors
     ///
     /// [`Error::Program`].
@@ -67,9 +72,11 @@ impl Sink {
         })
     }
 
+    /// Writes output, through the pager if it is on and the output does not fit on the screen.
+    ///
     /// # Errors
     ///
-    /// [`Error::Output`], [`Error::Write`].
+    /// [`Error::Output`] or [`Error::Write`].
     pub fn write(&mut self, text: &[u8], pager: Pager) -> Result<(), Error> {
         match self {
             Self::Stdout => {
@@ -92,11 +99,11 @@ impl Sink {
         }
     }
 
-    /// Hands on what is buffered, for those who watch.
+    /// Flushes buffered output, so that streaming results appear immediately.
     ///
     /// # Errors
     ///
-    /// As [`write`](Self::write).
+    /// The same as [`write`](Self::write).
     pub fn flush(&mut self) -> Result<(), Error> {
         match self {
             Self::File { path, writer } => writer.flush().map_err(|source| Error::Write {
@@ -107,11 +114,11 @@ impl Sink {
         }
     }
 
-    /// Writes what is buffered, and waits for a program to end.
+    /// Flushes buffered output, or waits for the command to exit.
     ///
     /// # Errors
     ///
-    /// As [`write`](Self::write).
+    /// The same as [`write`](Self::write).
     pub fn finish(self) -> Result<(), Error> {
         match self {
             Self::Stdout => Ok(()),
@@ -129,13 +136,13 @@ impl Sink {
     }
 }
 
-/// Columns and lines of the terminal on standard output.
+/// Returns the columns and lines of the terminal on standard output.
 #[must_use]
 pub fn screen() -> Option<(usize, usize)> {
     if !io::stdout().is_terminal() {
         return None;
     }
-    // SAFETY: the call fills the structure that it is given and keeps nothing of it.
+    // SAFETY: the call only writes to the given `winsize` and does not keep the pointer.
     let size = unsafe {
         let mut size: libc::winsize = std::mem::zeroed();
         (libc::ioctl(libc::STDOUT_FILENO, libc::TIOCGWINSZ, &raw mut size) == 0).then_some(size)?
@@ -143,13 +150,13 @@ pub fn screen() -> Option<(usize, usize)> {
     (size.ws_col > 0 && size.ws_row > 0).then(|| (size.ws_col.into(), size.ws_row.into()))
 }
 
-/// True without a terminal: then nobody looks at a screen.
+/// Returns whether the output fits on the screen. Always true without a terminal.
 fn fits_on_screen(text: &[u8]) -> bool {
     let Some((columns, lines)) = screen() else {
         return true;
     };
     let text = String::from_utf8_lossy(text);
-    // One line is the prompt's.
+    // Leave one line for the prompt.
     text.lines().count() < lines && text.lines().all(|line| line.width() <= columns)
 }
 
@@ -166,7 +173,7 @@ fn page(text: &[u8]) -> Result<(), Error> {
         return print(text);
     };
     if let Some(mut stdin) = child.stdin.take() {
-        // Whoever leaves the pager early has seen enough.
+        // The user may quit the pager before reading everything.
         let _ = stdin.write_all(text);
     }
     match child.wait() {

@@ -1,4 +1,4 @@
-//! What each `\command` does.
+//! Executes meta-commands.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -16,9 +16,7 @@ use crate::shell::{
 };
 use crate::transfer;
 
-/// # Errors
-///
-/// Those of the command, not yet reported.
+/// Executes one meta-command. The caller prints its error.
 pub async fn run(shell: &mut Shell, command: Command) -> Result<Flow, Error> {
     match command {
         Command::Quit => return Ok(Flow::Quit),
@@ -86,7 +84,7 @@ pub async fn run(shell: &mut Shell, command: Command) -> Result<Flow, Error> {
 }
 
 impl Shell {
-    /// A statement that the user did not write: it is not the last one for `\g`.
+    /// Runs a statement on behalf of a meta-command, without making it the last statement for `\g`.
     async fn sql_of_command(&mut self, sql: &str) -> Result<(), Error> {
         let last = self.last.take();
         let outcome = self.sql(sql).await;
@@ -131,7 +129,7 @@ fn change_looks(shell: &mut Shell, command: Command) -> Result<(), Error> {
             } else {
                 Messages::Shown
             };
-            shell.say(&format!("Only rows are shown: {}.", on_off(bare)));
+            shell.say(&format!("Tuples only is {}.", on_off(bare)));
         }
         Command::Format {
             format: Some(format),
@@ -160,7 +158,7 @@ fn change_looks(shell: &mut Shell, command: Command) -> Result<(), Error> {
 fn change_setting(shell: &mut Shell, name: Setting, value: Option<String>) -> Result<(), Error> {
     use clap::ValueEnum as _;
     let wrong = |value: &str| Error::Command {
-        message: format!("`{value}` is not a value of this setting"),
+        message: format!("`{value}` is not a valid value for this setting"),
     };
     let switch = |value: &Option<String>, current: bool| match value {
         None => Ok(!current),
@@ -223,7 +221,8 @@ fn help(shell: &mut Shell, command: Option<&str>) -> Result<(), Error> {
             let lines = all
                 .iter()
                 .map(|(usage, about)| format!("{usage:<width$}  {about}\n"));
-            lines.collect::<String>() + "\nA statement ends with ; and may take several lines.\n"
+            lines.collect::<String>()
+                + "\nEnd a statement with a semicolon. It can span several lines.\n"
         }
     };
     shell.sink.write(text.as_bytes(), shell.pager)
@@ -232,7 +231,7 @@ fn help(shell: &mut Shell, command: Option<&str>) -> Result<(), Error> {
 fn set(shell: &mut Shell, name: String, value: &[String]) -> Result<(), Error> {
     if !crate::script_parser::is_variable_name(&name) {
         return Err(Error::Command {
-            message: format!("`{name}` is not a name: letters, digits and _ are"),
+            message: format!("`{name}` is not a valid variable name: use letters, digits and _"),
         });
     }
     shell.variables.insert(name, value.join(" "));
@@ -265,7 +264,7 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
         let text = shell.last.clone().unwrap_or_default();
         std::fs::write(path, text).map_err(Error::Terminal)?;
     }
-    // A file that is not there yet is one without text.
+    // A file that does not exist yet counts as empty.
     let before = std::fs::read(path).unwrap_or_default();
     let status = std::process::Command::new("sh")
         .args(["-c", &format!("{editor} \"$1\""), "sh"])
@@ -284,7 +283,7 @@ async fn edit(shell: &mut Shell, file: Option<PathBuf>) -> Result<Flow, Error> {
     };
     let text = std::fs::read_to_string(path).map_err(read)?;
     if text.as_bytes() == before {
-        shell.say("Nothing was changed, so nothing runs.");
+        shell.say("No changes were made, so nothing was run.");
         return Ok(Flow::Continue);
     }
     shell.say(text.trim_end());
@@ -369,14 +368,14 @@ fn instances(shell: &mut Shell) -> Result<(), Error> {
         ]
     });
     let servers = known.servers.iter().map(|server| {
-        let folder = format!("runs here, data in {}", server.data_dir.display());
+        let folder = format!("local server, data in {}", server.data_dir.display());
         vec![String::new(), server.url.clone(), String::new(), folder]
     });
     let rows: Vec<Vec<String>> = logins.chain(servers).collect();
     text_rows(shell, &["name", "url", "user", "what"], &rows)
 }
 
-/// A table that does not come from the server.
+/// Prints a result set that is built on the client.
 fn text_rows(shell: &mut Shell, names: &[&str], rows: &[Vec<String>]) -> Result<(), Error> {
     let fields = names.iter().enumerate().map(|(index, name)| Field {
         name: (*name).to_owned(),

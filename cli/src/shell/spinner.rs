@@ -1,4 +1,4 @@
-//! Shows on a terminal that a statement still runs.
+//! Shows a spinner on the terminal while a statement is running.
 
 use std::io::IsTerminal as _;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,11 +9,11 @@ use tokio::task::JoinHandle;
 
 use crate::shell::Messages;
 
-/// Shorter waits need no comfort.
+/// The delay before the spinner appears, so that fast statements do not show it.
 const DELAY: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(100);
 
-/// Turns until it is dropped, and then leaves no trace.
+/// A spinner that runs until it is dropped and then erases itself.
 pub struct Spinner {
     state: Arc<Mutex<State>>,
     task: Option<JoinHandle<()>>,
@@ -23,7 +23,7 @@ pub struct Spinner {
 enum State {
     Waiting,
     Shown(ProgressBar),
-    /// What is written to the terminal from here on must stay.
+    /// The spinner has stopped and must not erase later output.
     Over,
 }
 

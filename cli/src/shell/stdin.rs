@@ -1,4 +1,4 @@
-//! Standard input, read so that Ctrl-C ends the wait for it.
+//! Reads standard input in a way that Ctrl-C can interrupt.
 
 use std::io::{self, BufRead as _, Write as _};
 
@@ -8,17 +8,17 @@ use tokio::io::unix::AsyncFd;
 use crate::error::Error;
 use crate::shell::Interrupts;
 
-/// Everything up to the end.
+/// Reads until the end of the input.
 ///
 /// # Errors
 ///
-/// [`Error::Interrupted`], [`Error::Read`].
+/// [`Error::Interrupted`] or [`Error::Read`].
 pub async fn read_all(interrupts: &Interrupts) -> Result<Vec<u8>, Error> {
     let mut all = Vec::new();
     loop {
         interrupts.end(ready()).await?;
         let mut stdin = io::stdin().lock();
-        // All of the buffer: what stayed in it would not count as something to wait for.
+        // Consume the whole buffer, because the readiness check does not see buffered bytes.
         let length = match stdin.fill_buf() {
             Ok(read) => {
                 all.extend_from_slice(read);
@@ -37,11 +37,11 @@ pub async fn read_all(interrupts: &Interrupts) -> Result<Vec<u8>, Error> {
     }
 }
 
-/// A question to whoever sits at the terminal. The answer is no unless it begins with y.
+/// Asks for confirmation on the terminal. Only a reply that starts with `y` confirms.
 ///
 /// # Errors
 ///
-/// [`Error::Interrupted`], [`Error::Terminal`].
+/// [`Error::Interrupted`] or [`Error::Terminal`].
 pub async fn ask_yes(question: &str, interrupts: &Interrupts) -> Result<bool, Error> {
     let mut stderr = io::stderr();
     let asked = stderr
@@ -56,9 +56,9 @@ pub async fn ask_yes(question: &str, interrupts: &Interrupts) -> Result<bool, Er
     Ok(answer.trim_start().starts_with(['y', 'Y']))
 }
 
-/// Waits until there is something to read, or the end. A terminal has that with each whole line.
+/// Waits until standard input is readable or closed. A terminal becomes readable after each complete line.
 async fn ready() -> Result<(), Error> {
-    // SAFETY: nobody closes standard input, and it has the same number for as long as the program runs.
+    // SAFETY: standard input is never closed, so its descriptor stays valid for the life of the process.
     let watched = unsafe { AsyncFd::register_with_interest(io::stdin(), Interest::READABLE) };
     match watched {
         Ok(descriptor) => descriptor
@@ -66,7 +66,7 @@ async fn ready() -> Result<(), Error> {
             .await
             .map(drop)
             .map_err(Error::Terminal),
-        // Regular files are always ready, so the system does not watch them.
+        // Regular files cannot be polled, but they are always readable.
         Err(_) => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! Which column of the input fills which column of the table.
+//! Maps the input's columns to the table's columns by name.
 
 use kalam_link::Field;
 
@@ -6,21 +6,22 @@ use super::column_names::folded;
 use super::error::Error;
 use super::notices::{Notes, listed};
 
+/// The mapping from input columns to table columns.
 pub struct Mapping {
-    /// The columns that the input may fill.
+    /// The table columns that the input may fill.
     pub fields: Vec<Field>,
-    /// Their names, as [`folded`] gives them.
+    /// The names of `fields`, normalized for loose matching.
     letters: Vec<String>,
-    /// Other columns of the table, which `--columns` leaves out.
+    /// The table columns that `--columns` excludes.
     unchosen: Vec<String>,
-    /// For each column of the input its place among `fields`.
+    /// For each input column, the index in `fields` that it fills.
     pub targets: Vec<Option<usize>>,
-    /// The places among `fields` that are filled, in the order of a row's parameters.
+    /// The indexes in `fields` that are filled, in the order of a row's parameters.
     pub filled: Vec<usize>,
 }
 
 impl Mapping {
-    /// `chosen` are those of `--columns`.
+    /// Creates a mapping for an existing table. `chosen` holds the columns of `--columns`, or is empty for all.
     pub fn new(table: &[Field], chosen: Vec<Field>) -> Self {
         let filled = (0..chosen.len()).collect();
         let fields = if chosen.is_empty() {
@@ -39,7 +40,7 @@ impl Mapping {
         }
     }
 
-    /// For a table that is made from the input.
+    /// Creates a fixed mapping for a table that is created from the input.
     pub fn fixed(fields: Vec<Field>, targets: Vec<Option<usize>>) -> Self {
         Self {
             targets,
@@ -47,7 +48,7 @@ impl Mapping {
         }
     }
 
-    /// Takes in the names that are new.
+    /// Maps the input columns that have not been seen before.
     pub fn extend(&mut self, names: &[String]) {
         for name in names.iter().skip(self.targets.len()) {
             let target = self.target(name, names);
@@ -58,7 +59,8 @@ impl Mapping {
         }
     }
 
-    /// Exactly this name, else the same in another case, else the only one with the same letters and digits.
+    /// Finds the table column for an input column: an exact match, else a case-insensitive match, else the only column
+    /// with the same letters and digits.
     fn target(&self, name: &str, names: &[String]) -> Option<usize> {
         if self.unchosen.iter().any(|other| other == name) {
             return None;
@@ -70,7 +72,7 @@ impl Mapping {
                 .enumerate()
                 .filter(|(target, _)| self.letters[*target] == letters);
             let (target, own) = like.next().filter(|_| like.next().is_none())?;
-            // `_id` is not `id` where there are both.
+            // Do not map `_id` to `id` if the input has both.
             (!names.iter().any(|other| other.eq_ignore_ascii_case(own))).then_some(target)
         };
         let in_any_case = || own().position(|own| own.eq_ignore_ascii_case(name));
@@ -80,7 +82,7 @@ impl Mapping {
             .or_else(loosely)
     }
 
-    /// A header has every column that is filled, and once.
+    /// Checks that the header contains every filled column exactly once.
     pub fn check_header(&self) -> Result<(), Error> {
         for target in &self.filled {
             let column = self.fields[*target].name.clone();
@@ -98,7 +100,8 @@ impl Mapping {
         Ok(())
     }
 
-    /// Names what the table has no column for, and the columns that it could be meant for.
+    /// Warns about input columns that the table lacks, and lists the unfilled table columns as likely candidates. Fails
+    /// if no column matches.
     pub fn report(&self, names: &[String], notes: &mut Notes) -> Result<(), Error> {
         let pairs = names.iter().zip(&self.targets);
         let extra = pairs.filter(|(name, target)| target.is_none() && !name.is_empty());
@@ -117,13 +120,13 @@ impl Mapping {
             });
         }
         let left_out = format!(
-            "left out, since the table has no such column: {}",
+            "skipped because the table has no such column: {}",
             listed(&extra)
         );
         match columns.is_empty() {
             true => notes.warn(left_out),
             false => notes.warn(format_args!(
-                "{left_out}; the input has nothing for {}",
+                "{left_out}; the input has no values for {}",
                 listed(&columns)
             )),
         }

@@ -1,4 +1,4 @@
-//! Names of columns as people write them in headers, and as tables have them.
+//! Normalizes header names for matching, and converts them to valid column names.
 
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_normalization::char::is_combining_mark;
@@ -6,12 +6,12 @@ use unicode_normalization::char::is_combining_mark;
 // The server's limit.
 const NAME_BYTES_MAX: usize = 63;
 
-/// The same for `Order Id`, `orderId` and `order_id`.
+/// Normalizes a name so that `Order Id`, `orderId` and `order_id` compare equal.
 pub fn folded(name: &str) -> String {
     without_accents(name).replace(|letter: char| !letter.is_alphanumeric(), "")
 }
 
-/// A name that the server takes and that is not taken yet, for the column with this header and number.
+/// Derives a valid, unused column name from a header and the column's number.
 pub fn column_name(header: &str, number: usize, is_taken: impl Fn(&str) -> bool) -> String {
     let plain = without_accents(header);
     let words = plain.split(|letter: char| !letter.is_ascii_alphanumeric());
@@ -32,10 +32,10 @@ pub fn column_name(header: &str, number: usize, is_taken: impl Fn(&str) -> bool)
         )
     })
     .find(|name| !is_taken(name))
-    .expect("not every number is taken")
+    .expect("some numeric suffix is unused")
 }
 
-/// And in lower case.
+/// Removes accents and converts to lower case.
 fn without_accents(name: &str) -> String {
     let letters = name
         .trim()

@@ -1,4 +1,4 @@
-//! A cell of any format as the parameter for its column, once the survey has found how the column is written.
+//! Converts a value from any input format to a statement parameter, using the format that was inferred for its column.
 
 pub mod date;
 pub mod number;
@@ -20,7 +20,7 @@ use super::reader::{Cell, nan_as_null};
 use super::rejection::BadValue;
 use super::value_encoding::text_of;
 
-/// A whole number with more digits gets an exponent there.
+/// Spreadsheets show an integer with more digits than this in scientific notation.
 const SPREADSHEET_DIGITS_MAX: usize = 11;
 const TRUE_WORDS: [&str; 7] = ["true", "t", "1", "yes", "y", "on", "1.0"];
 const FALSE_WORDS: [&str; 7] = ["false", "f", "0", "no", "n", "off", "0.0"];
@@ -28,11 +28,11 @@ const NULL_WORDS: [&str; 11] = [
     "n/a", "#n/a", "na", "nan", "nat", "null", "none", "nil", "-", "?", "\\n",
 ];
 
-/// One of several ways to write values, between which an option chooses.
+/// A formatting convention that an option selects, such as the decimal mark or the date order.
 pub trait Convention: clap::ValueEnum + Copy + PartialEq + 'static {
     const OPTION: &str;
 
-    /// What a column has that is written so.
+    /// Describes the values of a column that follows this convention.
     fn form(self) -> &'static str;
 
     fn all() -> impl Iterator<Item = Self> {
@@ -40,19 +40,19 @@ pub trait Convention: clap::ValueEnum + Copy + PartialEq + 'static {
     }
 }
 
-/// How the values of a column are written.
+/// The format of a column's values.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Form {
     pub mark: DecimalMark,
-    /// None: no date of the column depends on it.
+    /// The date order, or `None` if no date in the column is ambiguous.
     pub order: Option<DateOrder>,
-    /// None: numbers are refused.
+    /// The unit of numeric times, or `None` to reject them.
     pub unit: Option<TimeUnit>,
-    /// So much so that `20240131` is a number too.
+    /// Whether the unit is certain enough to read even `20240131` as a number and not as a date.
     pub is_unit_certain: bool,
 }
 
-/// What was done to a value that the user should know of.
+/// A change made to a value that the user should be warned about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remark {
     Cut,
@@ -64,23 +64,23 @@ pub enum Remark {
 impl Remark {
     pub fn text(self) -> &'static str {
         match self {
-            Self::Cut => "digits below the microsecond are cut",
+            Self::Cut => "digits below the microsecond are truncated",
             Self::MovedToUtc => "times with an offset are stored as UTC",
-            Self::ShortYear => "years of two digits are read as 1930 to 2029",
+            Self::ShortYear => "two-digit years are read as 1930 to 2029",
             Self::NanAsNull => "NaN is stored as NULL",
         }
     }
 }
 
-/// Makes the parameters of one column.
+/// Converts the values of one column to parameters.
 pub struct Converter {
     pub data_type: DataType,
     pub form: Form,
-    /// The text of `--null`.
+    /// The value of `--null`.
     pub null: String,
-    /// Times that came as numbers travel as numbers.
+    /// Whether numeric times are sent as numbers instead of ISO 8601 strings.
     pub keeps_numbers: bool,
-    /// Each once, in the order in which they came up.
+    /// The warnings so far, without duplicates, in order of first occurrence.
     pub remarks: Vec<Remark>,
 }
 
@@ -119,7 +119,7 @@ impl Converter {
             other => other,
         };
         self.convert(&cell).or_else(|bad| match &cell {
-            // Programs that quote every field have no other way to write NULL.
+            // Tools that quote every field cannot write NULL as an unquoted empty field.
             Cell::Text(text) if text.trim().is_empty() || text.trim() == self.null => {
                 Ok(Json::Null)
             }
@@ -166,7 +166,7 @@ impl Converter {
         parameter.ok_or_else(|| self.invalid(cell))
     }
 
-    /// It stays a number where a float holds every value of the column.
+    /// Converts a JSON number. It stays a JSON number only for column types that a float represents exactly.
     fn json_number(&self, digits: &str) -> Option<Json> {
         match self.data_type {
             DataType::Decimal { .. } | DataType::BigInt => self.number(digits),
@@ -177,7 +177,7 @@ impl Converter {
         }
     }
 
-    /// `3.0` is an integer, `3.5` is none.
+    /// Converts a normalized number. An integer column accepts `3.0` but not `3.5`.
     fn number(&self, plain: &str) -> Option<Json> {
         if !is_integer(self.data_type) || !plain.contains(['.', 'e', 'E']) {
             return self.checked(Json::from(plain));
@@ -188,7 +188,7 @@ impl Converter {
             .rescale(Decimal::PRECISION_MAX, 0)
             .ok()?;
         let whole = whole.to_string();
-        // Spreadsheets show a long number as 1.23457E+15, and save it so: its last digits are gone.
+        // Spreadsheets display and save a long number as 1.23457E+15, so its last digits are already lost.
         let written = plain.split(['e', 'E']).next()?;
         let digits = |text: &str| text.bytes().filter(u8::is_ascii_digit).count();
         let is_shortened = digits(&whole) > digits(written).max(SPREADSHEET_DIGITS_MAX);
@@ -216,7 +216,9 @@ impl Converter {
 }
 
 impl Cell<'_> {
-    /// Text of Parquet is text like any other, except that it is no base64. Some programs write it as bytes.
+    /// Adapts a Parquet value to the column type. Strings become ordinary text, except for BYTES columns, where
+    /// ordinary text would be read as base64. Bytes become text for date and time columns, because some tools write
+    /// strings as bytes.
     pub fn for_column(self, data_type: DataType) -> Self {
         match self {
             Self::Typed(Value::Null) => Self::Null,

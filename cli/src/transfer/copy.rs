@@ -1,4 +1,5 @@
-//! `\copy`, as psql has it: `ns.table [(columns)] from|to 'file' [(option [value], …)]`, and `(SELECT …) to 'file'`.
+//! Parses and runs psql-style `\copy`: `ns.table [(columns)] from|to 'file' [(option [value], …)]` and `(SELECT …) to
+//! 'file'`.
 
 use std::iter::Peekable;
 use std::path::PathBuf;
@@ -14,14 +15,14 @@ use super::import::{self, import};
 use super::input_options::{ForColumn, ReadOptions};
 use super::{Report, target_table};
 
-/// What the text asks for.
+/// A parsed `\copy` command.
 #[derive(Clone, Debug)]
 enum Order {
     Import(Box<import::Args>),
     Export(export::Args),
 }
 
-/// Does what `text`, the part after `\copy`, says. `namespace` is that of names without one.
+/// Runs a `\copy` command. `text` is everything after `\copy`, and `namespace` is the default for unqualified names.
 pub async fn copy(text: &str, namespace: Option<&str>, client: &Client) -> Result<Report, Error> {
     let namespace = namespace.map(str::to_owned);
     match parse(text)? {
@@ -45,10 +46,10 @@ fn parse(text: &str) -> Result<Order, Error> {
     match direction.as_str() {
         "from" => {
             let Subject::Table(table) = subject else {
-                return Err(problem("a query has no place for rows"));
+                return Err(problem("cannot import into a query"));
             };
             if !options.create && !options.key.is_empty() {
-                return Err(problem("`key` belongs to `create`"));
+                return Err(problem("`key` requires `create`"));
             }
             let mut args = import::Args::new(file, table);
             args.columns = columns;
@@ -63,19 +64,19 @@ fn parse(text: &str) -> Result<Order, Error> {
         }
         "to" => {
             if options.resume || options.rejects.is_some() {
-                return Err(problem("resume and rejects belong to an import"));
+                return Err(problem("resume and rejects apply only to an import"));
             }
             if options.create
                 || !options.key.is_empty()
                 || options.reading != ReadOptions::default()
             {
                 return Err(problem(
-                    "an export takes only format, header, delimiter, null and excel",
+                    "an export accepts only format, header, delimiter, null and excel",
                 ));
             }
             let (table, query) = match subject {
                 Subject::Query(query) if columns.is_empty() => (None, Some(query)),
-                Subject::Query(_) => return Err(problem("columns belong to a table")),
+                Subject::Query(_) => return Err(problem("a column list requires a table")),
                 Subject::Table(table) if columns.is_empty() => (Some(table), None),
                 Subject::Table(table) => (None, Some(select(&table, &columns)?)),
             };
@@ -90,7 +91,7 @@ fn parse(text: &str) -> Result<Order, Error> {
             }))
         }
         other => Err(problem(&format!(
-            "`from` or `to` is wanted instead of `{other}`"
+            "expected `from` or `to`, found `{other}`"
         ))),
     }
 }
@@ -116,7 +117,7 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-/// A name as the server keeps it: in lower case, unless it stands in quotes.
+/// Normalizes a column name as the server does: lower case unless it is quoted.
 fn column(name: &str) -> String {
     let inner = name
         .strip_prefix('"')
@@ -124,11 +125,13 @@ fn column(name: &str) -> String {
     inner.map_or_else(|| name.to_ascii_lowercase(), str::to_owned)
 }
 
+/// The table or query that is copied.
 enum Subject {
     Table(String),
     Query(String),
 }
 
+/// The parenthesized options of `\copy`.
 #[derive(Default)]
 struct Options {
     format: Option<Format>,
@@ -145,7 +148,7 @@ impl Options {
         if words.peek_is_word() {
             let word = words.word()?;
             if !word.eq_ignore_ascii_case("with") {
-                return Err(problem(&format!("`{word}` is not understood")));
+                return Err(problem(&format!("unexpected `{word}`")));
             }
         }
         let Some(inside) = words.parenthesised()? else {
@@ -157,7 +160,7 @@ impl Options {
         };
         while !inner.is_at_end() {
             let name = inner.word()?.to_ascii_lowercase();
-            // Hints name options as the command line has them.
+            // Also accept the command-line spelling of an option, because hints use that spelling.
             let name = name.trim_start_matches('-').replace('-', "_");
             let value = if inner.is_at_end() || inner.next_is(',') {
                 None
@@ -166,7 +169,7 @@ impl Options {
             };
             self.set(&name, value)?;
             if !inner.is_at_end() && !inner.take(',') {
-                return Err(problem("a comma is wanted between options"));
+                return Err(problem("expected a comma between options"));
             }
         }
         words.end()
@@ -176,7 +179,7 @@ impl Options {
         let needed = || {
             value
                 .clone()
-                .ok_or_else(|| problem(&format!("`{name}` needs a value")))
+                .ok_or_else(|| problem(&format!("`{name}` requires a value")))
         };
         match name {
             "format" => {
@@ -192,7 +195,7 @@ impl Options {
             "skip_lines" => {
                 let lines = needed()?
                     .parse()
-                    .map_err(|_| problem("`skip_lines` is a number"))?;
+                    .map_err(|_| problem("`skip_lines` must be a number"))?;
                 self.reading.skip_lines = Some(lines);
             }
             "decimal" => self.reading.decimal.extend(parsed(&needed()?)?),
@@ -202,7 +205,7 @@ impl Options {
             "key" => self.key.extend(list(&needed()?).map(str::to_owned)),
             "resume" => self.resume = flag(name, value.as_deref())?,
             "rejects" => self.rejects = Some(PathBuf::from(needed()?)),
-            _ => return Err(problem(&format!("there is no option `{name}`"))),
+            _ => return Err(problem(&format!("unknown option `{name}`"))),
         }
         Ok(())
     }
@@ -217,11 +220,12 @@ fn flag(name: &str, value: Option<&str>) -> Result<bool, Error> {
         None | Some("true" | "on" | "1") => Ok(true),
         Some("false" | "off" | "0") => Ok(false),
         Some(other) => Err(problem(&format!(
-            "`{name}` is true or false, not `{other}`"
+            "`{name}` must be true or false, not `{other}`"
         ))),
     }
 }
 
+/// A tokenizer for the text of `\copy`.
 struct Words<'a> {
     text: &'a str,
     rest: Peekable<CharIndices<'a>>,
@@ -258,15 +262,15 @@ impl<'a> Words<'a> {
     fn end(&mut self) -> Result<(), Error> {
         match self.is_at_end() {
             true => Ok(()),
-            false => Err(problem("there is more text than is understood")),
+            false => Err(problem("unexpected text at the end of the command")),
         }
     }
 
-    /// Up to white space, a comma or a parenthesis, quoted names included.
+    /// Reads up to the next whitespace, comma or parenthesis outside double quotes.
     fn word(&mut self) -> Result<&'a str, Error> {
         self.skip_space();
         let Some(&(begin, _)) = self.rest.peek() else {
-            return Err(problem("it is not complete"));
+            return Err(problem("the command is not complete"));
         };
         let mut in_quotes = false;
         let mut end = begin;
@@ -279,11 +283,11 @@ impl<'a> Words<'a> {
         }
         match end > begin {
             true => Ok(&self.text[begin..end]),
-            false => Err(problem("a word is wanted")),
+            false => Err(problem("expected a word")),
         }
     }
 
-    /// A word, or text in single quotes.
+    /// Reads a word or a single-quoted string.
     fn file(&mut self) -> Result<String, Error> {
         if !self.take('\'') {
             return self.word().map(str::to_owned);
@@ -298,7 +302,7 @@ impl<'a> Words<'a> {
         Err(problem("a quote is not closed"))
     }
 
-    /// A file, or `stdin` and `stdout` without quotes, which are called `-` elsewhere.
+    /// Reads a file name. An unquoted `stdin` or `stdout` becomes `-`.
     fn place(&mut self, direction: &str) -> Result<PathBuf, Error> {
         let is_quoted = self.next_is('\'');
         let name = self.file()?;
@@ -317,7 +321,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// What stands between parentheses, if they come next. Those in quotes do not count.
+    /// Reads the text between parentheses, if they come next. Parentheses inside quotes are ignored.
     fn parenthesised(&mut self) -> Result<Option<&'a str>, Error> {
         if !self.take('(') {
             return Ok(None);
@@ -421,7 +425,7 @@ mod tests {
             ("a.b to x (header maybe)", "`maybe`"),
             ("(SELECT 1) from x", "query"),
             ("a.b to x (resume)", "resume"),
-            ("a.b to x (sheet one)", "an export takes only"),
+            ("a.b to x (sheet one)", "an export accepts only"),
             ("a.b from x (key id)", "`create`"),
             ("a.b from x (date_order dym)", "`dmy`, `mdy`, `ymd`"),
         ] {

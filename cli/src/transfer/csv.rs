@@ -1,5 +1,7 @@
-//! CSV as RFC 4180 has it. Whether a field was quoted is kept, since an empty field without quotes is NULL; the crate
-//! `csv` does not tell.
+//! Reads and writes CSV as defined by RFC 4180.
+//!
+//! The parser records whether each field was quoted, because an unquoted empty field is NULL. The `csv` crate does not
+//! expose that.
 
 use std::borrow::Cow;
 use std::io::BufRead;
@@ -7,15 +9,15 @@ use std::io::BufRead;
 use super::error::Error;
 use super::line_reader::{Lines, RECORD_BYTES_MAX, Record};
 
-/// What stands between fields.
+/// The way in which fields are separated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dialect {
     pub delimiter: u8,
-    /// Spaces before a field are no part of it.
+    /// Whether spaces before a field are ignored.
     pub is_padded: bool,
 }
 
-/// Where in a record the next byte stands.
+/// The parser's state within a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum At {
     FieldStart,
@@ -37,7 +39,7 @@ impl At {
     }
 }
 
-/// The lines up to the next line end outside quotes.
+/// Reads the next record, which ends at the first line ending outside quotes.
 pub fn next_record(
     lines: &mut Lines<impl BufRead>,
     dialect: Dialect,
@@ -68,22 +70,23 @@ pub fn next_record(
     }
 }
 
+/// One field of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field<'a> {
     pub text: Cow<'a, str>,
     pub quoted: bool,
 }
 
-/// Why a record has no fields.
+/// A quoting error in a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("field {field} has a quote in its middle: a field with quotes needs them around it")]
+    #[error("field {field} contains a quote but is not enclosed in quotes")]
     QuoteInside { field: usize },
-    #[error("field {field} goes on after its closing quote")]
+    #[error("field {field} has text after its closing quote")]
     AfterQuote { field: usize },
 }
 
-/// Cuts a record into fields.
+/// Splits a record into fields.
 pub fn fields(
     record: &str,
     dialect: Dialect,
@@ -105,11 +108,11 @@ pub fn fields(
     })
 }
 
-/// A field, and what follows its delimiter.
+/// A field, and the rest of the record after its delimiter.
 type Cut<'a> = (Field<'a>, Option<&'a str>);
 
 fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malformed> {
-    // Most programs that write tabs know no quoting.
+    // Most tools that write TSV do not quote fields, so a quote is an ordinary character there.
     let is_special = |byte: u8| byte == delimiter || (byte == b'"' && delimiter != b'\t');
     let (text, after) = match text.bytes().position(is_special) {
         Some(at) if text.as_bytes()[at] == b'"' => return Err(Malformed::QuoteInside { field }),
@@ -120,12 +123,12 @@ fn unquoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malforme
     Ok((Field { text, quoted }, after))
 }
 
-/// `text` begins after the opening quote.
+/// Parses a quoted field. `text` starts after the opening quote.
 fn quoted(text: &str, delimiter: u8, field: usize) -> Result<Cut<'_>, Malformed> {
     let mut value = Cow::Borrowed("");
     let mut rest = text;
     loop {
-        // No record has an open quote.
+        // `next_record` guarantees that every quote is closed.
         let (part, after) = rest.split_once('"').unwrap_or((rest, ""));
         value += part;
         let Some(more) = after.strip_prefix('"') else {
@@ -152,7 +155,7 @@ pub fn append_field(field: Option<&str>, null: &str, delimiter: u8, out: &mut Ve
         return;
     };
     let is_special = |byte: u8| byte == delimiter || matches!(byte, b'"' | b'\n' | b'\r');
-    // At the beginning of a file it would be taken for the mark that many programs put there.
+    // Quote a leading U+FEFF, which would be mistaken for a byte order mark at the start of a file.
     let is_marked = text.starts_with('\u{feff}');
     if text != null && !text.is_empty() && !is_marked && !text.bytes().any(is_special) {
         out.extend_from_slice(text.as_bytes());

@@ -1,4 +1,4 @@
-//! Why a transfer cannot go on. A row that is refused is no such reason.
+//! Errors that abort an import or export. A rejected row does not abort it; see `rejection`.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use super::file_format::Format;
 use super::format_inference::Question;
 use super::notices::listed;
 
+/// An error that aborts an import or export.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -18,31 +19,31 @@ pub enum Error {
     Read { name: String, source: io::Error },
     #[error("cannot write {name}: {source}")]
     Write { name: String, source: io::Error },
-    #[error("{name} is no Parquet file that can be read: {source}")]
+    #[error("{name} is not a readable Parquet file: {source}")]
     Parquet { name: String, source: ParquetError },
     #[error("cannot write {name} as Parquet: {source}")]
     WriteParquet { name: String, source: ParquetError },
-    #[error("the rows cannot be decoded: {0}")]
+    #[error("cannot decode the rows: {0}")]
     Decode(#[source] ArrowError),
-    #[error("column `{column}` of type {kind} has no form in a file")]
+    #[error("column `{column}` of type {kind} cannot be written in this format")]
     NoForm { column: String, kind: String },
-    #[error("column `{column}` of type {kind} has values that no column keeps")]
+    #[error("column `{column}` of type {kind} has values that cannot be converted without loss")]
     Lost { column: String, kind: String },
-    #[error("column `{column}` of type {kind} suits no column of a table")]
+    #[error("column `{column}` of type {kind} has no matching column type")]
     NoColumnFor { column: String, kind: String },
-    #[error("the format of {name} is not known")]
+    #[error("cannot determine the format of {name}")]
     UnknownFormat { name: String },
-    #[error("`{name}` is not the name of a table")]
+    #[error("`{name}` is not a valid table name")]
     TableName { name: String },
-    #[error("the table {name} exists already")]
+    #[error("the table {name} already exists")]
     TableExists { name: String },
     #[error("the table has no column `{column}`")]
     NoColumn { column: String },
-    #[error("column `{column}` stands twice in the list of columns")]
+    #[error("column `{column}` appears twice in the column list")]
     ColumnTwice { column: String },
     #[error("the input has no column `{column}`")]
     NotInInput { column: String },
-    #[error("the table has no primary key to meet a conflict at")]
+    #[error("the table has no primary key to detect conflicts with")]
     NoKey,
     #[error("{name} has neither a header nor a row")]
     Empty { name: String },
@@ -68,18 +69,18 @@ pub enum Error {
         option: &'static str,
         format: Format,
     },
-    #[error("{option} names `{column}`, which is no column that it applies to")]
+    #[error("{option} names `{column}`, which is not a column that it applies to")]
     NotForColumn {
         option: &'static str,
         column: String,
     },
-    #[error("`{value}` is none of {}", listed(known))]
+    #[error("`{value}` is not one of {}", listed(known))]
     UnknownValue { value: String, known: Vec<String> },
-    #[error("both {first:?} and {second:?} may be what stands between the fields")]
+    #[error("the delimiter could be either {first:?} or {second:?}")]
     TwoDelimiters { first: char, second: char },
-    #[error("there is no encoding `{name}`")]
+    #[error("unknown encoding `{name}`")]
     UnknownEncoding { name: String },
-    #[error("line {line} is not text in UTF-8, and does not look like Windows-1252")]
+    #[error("line {line} is not valid UTF-8 and does not look like Windows-1252")]
     OtherEncoding {
         line: u64,
         likely: &'static str,
@@ -87,24 +88,28 @@ pub enum Error {
     },
     #[error("{name} is not text: it is {kind}")]
     NotText { name: String, kind: &'static str },
-    #[error("{name} has changed while it was read")]
+    #[error("{name} changed while it was being read")]
     Changed { name: String },
-    #[error("{name} is no workbook that can be read: {source}")]
+    #[error("{name} is not a readable workbook: {source}")]
     Workbook {
         name: String,
         source: Box<calamine::XlsxError>,
     },
-    #[error("{name} unpacks to more than {bytes_max} bytes")]
+    #[error("{name} decompresses to more than {bytes_max} bytes")]
     WorkbookTooLarge { name: String, bytes_max: u64 },
     #[error("the workbook has no sheet `{sheet}`")]
     NoSheet { sheet: String, sheets: Vec<String> },
-    #[error("a workbook cannot be written")]
+    #[error("exporting to a workbook is not supported")]
     WorkbookExport,
-    #[error("cannot hold rows in a temporary file: {0}")]
+    #[error("cannot buffer rows in a temporary file: {0}")]
     Hold(#[source] io::Error),
-    #[error("line {line}: more than {bytes_max} bytes wait until it is clear how they are read")]
+    #[error(
+        "line {line}: more than {bytes_max} bytes were buffered, and their format is still ambiguous"
+    )]
     TooMuchToHold { line: u64, bytes_max: u64 },
-    #[error("line {line}: the objects have more than {keys_max} different keys, or too long ones")]
+    #[error(
+        "line {line}: the objects have more than {keys_max} different keys, or the keys are too long"
+    )]
     TooManyKeys { line: u64, keys_max: usize },
     #[error("line {line}: the header has more than {fields_max} fields")]
     HeaderTooWide { line: u64, fields_max: usize },
@@ -114,9 +119,11 @@ pub enum Error {
     ObjectTooLong { line: u64, bytes_max: usize },
     #[error("line {line}: the bracket that opens here is never closed")]
     OpenBracket { line: u64 },
-    #[error("line {line}: '{shown}' is no JSON object")]
+    #[error("line {line}: '{shown}' is not a JSON object")]
     NotAnObject { line: u64, shown: String },
-    #[error("line {line}: the record has more than {bytes_max} bytes: is a quote not closed?")]
+    #[error(
+        "line {line}: the record has more than {bytes_max} bytes, probably because a quote is not closed"
+    )]
     RecordTooLong { line: u64, bytes_max: usize },
     #[error("line {line} has more than {bytes_max} bytes")]
     LineTooLong { line: u64, bytes_max: usize },
@@ -124,17 +131,19 @@ pub enum Error {
     NotNdjson { name: String, lines: u64 },
     #[error("line {line}: the quote that opens here is never closed")]
     OpenQuote { line: u64 },
-    #[error("a delimiter is one ASCII character that is no quote and no line break")]
+    #[error("the delimiter must be one ASCII character other than a quote or a line break")]
     Delimiter,
-    #[error("the text for NULL has a quote, a line break or the delimiter in it")]
+    #[error("the NULL string must not contain a quote, a line break or the delimiter")]
     Null,
     #[error("{format} cannot be read from standard input")]
     NotFromPipe { format: Format },
     #[error("--rejects names the input itself: {}", path.display())]
     RejectsAreInput { path: PathBuf },
-    #[error("standard input cannot be resumed")]
+    #[error("an import from standard input cannot be resumed")]
     ResumeFromPipe,
-    #[error("an import of {source_name} was broken off: {rows} rows are in, up to line {line}")]
+    #[error(
+        "an import of {source_name} was interrupted: {rows} rows were imported, up to line {line}"
+    )]
     BrokenOffBefore {
         source_name: String,
         rows: u64,
@@ -143,30 +152,30 @@ pub enum Error {
     },
     #[error("there is nothing to resume: {} does not exist", state.display())]
     NothingToResume { state: PathBuf },
-    #[error("{} is not the state of an import", state.display())]
+    #[error("{} is not a valid import state file", state.display())]
     MalformedState { state: PathBuf },
-    #[error("the import in {} had another {what}: it was {before}", state.display())]
+    #[error("the import in {} had a different {what}: it was {before}", state.display())]
     OtherImport {
         state: PathBuf,
         what: &'static str,
         before: String,
     },
-    #[error("the batches of the import that is resumed ended at line {line}, and do not this time")]
+    #[error("cannot resume: the earlier run ended a batch at line {line}, but this run does not")]
     OtherBatches { line: u64 },
-    #[error("{refused} rows were refused, more than --max-rejects {max}")]
+    #[error("{refused} rows were rejected, more than --max-rejects {max}")]
     TooManyRefused { refused: u64, max: u64 },
-    #[error("the system gave no random number")]
+    #[error("cannot get random bytes from the operating system")]
     Random(#[source] getrandom::Error),
     #[error("cannot listen for Ctrl-C: {0}")]
     Interrupts(#[source] io::Error),
-    #[error("the reader of the input ended too soon")]
+    #[error("the input reader stopped unexpectedly")]
     ReaderGone,
     #[error("\\copy: {problem}")]
     Copy { problem: String },
 }
 
 impl Error {
-    /// What to do about it.
+    /// Returns advice on how to fix the error.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         Some(match self {
@@ -174,30 +183,30 @@ impl Error {
             Self::Question { question, .. } => question.hint(),
             Self::BrokenOffBefore { state, .. } => {
                 format!(
-                    "--resume goes on; to begin anew, remove {}",
+                    "use --resume to continue; to start over, remove {}",
                     state.display()
                 )
             }
             Self::OtherImport { state, .. } | Self::MalformedState { state } => {
                 format!(
-                    "to begin anew, remove {} and leave out --resume",
+                    "to start over, remove {} and omit --resume",
                     state.display()
                 )
             }
             Self::NoHeader { columns, .. } => format!(
-                "the columns are {}; --no-header fills them in this order, --skip-lines passes over lines, --delimiter says what stands between fields",
+                "the columns are {}; use --no-header to fill them in this order, --skip-lines to skip leading lines, or --delimiter to set the field separator",
                 listed(columns)
             ),
             Self::NoCommonColumn { columns, .. } => format!(
-                "its columns are {}; if JSON has the rows under a key, `jq .KEY` takes them out",
+                "the table's columns are {}; if the JSON rows are nested under a key, extract them with `jq .KEY`",
                 listed(columns)
             ),
             Self::OtherEncoding { likely, word, .. } => {
                 format!(
-                    "name the encoding: --encoding {likely} reads '{word}' there; --encoding windows-1252 takes it as Western"
+                    "specify the encoding: --encoding {likely} reads '{word}' there; use --encoding windows-1252 for Western European text"
                 )
             }
-            Self::NoSheet { sheets, .. } => format!("it has {}", listed(sheets)),
+            Self::NoSheet { sheets, .. } => format!("its sheets are {}", listed(sheets)),
             other => other.fixed_hint()?.to_owned(),
         })
     }
@@ -207,51 +216,53 @@ impl Error {
             Self::UnknownFormat { name }
                 if ends_with_any(name, &[".gz", ".zst", ".bz2", ".xz", ".zip"]) =>
             {
-                "a pipe unpacks it, `xz -dc FILE | kalam import - --format csv`, or packs it"
+                "use a pipe to decompress or compress it, as in `xz -dc FILE | kalam import - --format csv`"
             }
             Self::UnknownFormat { name }
                 if ends_with_any(name, &[".xls", ".xlsb", ".ods", ".numbers"]) =>
             {
-                "spreadsheets come in as .xlsx or .csv, and go out as .csv with --excel"
+                "import spreadsheets as .xlsx or .csv, and export them as .csv with --excel"
             }
             Self::UnknownFormat { .. } | Self::NotNdjson { .. } => {
-                "--format csv, tsv, ndjson, json, parquet or xlsx says it"
+                "specify --format csv, tsv, ndjson, json, parquet or xlsx"
             }
             Self::LineTooLong { .. } => {
-                "that is the limit of one row; --format json reads an array of any length"
+                "that is the size limit for one row; use --format json to read an array of any length"
             }
             Self::ObjectTooLong { .. } | Self::TooManyKeys { .. } => {
-                "each object is one row; if the rows stand under a key, `jq .KEY` takes them out"
+                "each object is one row; if the rows are nested under a key, extract them with `jq .KEY`"
             }
-            Self::NotAnObject { .. } => "the file has to be an array of objects, without comments",
-            Self::OpenBracket { .. } => "the file may be cut off, or lack a quote",
-            Self::OpenQuote { .. } => "close it; a quote inside a quoted field is written twice",
+            Self::NotAnObject { .. } => "the file must be an array of objects, without comments",
+            Self::OpenBracket { .. } => "the file may be truncated, or a quote may be missing",
+            Self::OpenQuote { .. } => {
+                "add the closing quote; a quote inside a quoted field must be doubled"
+            }
             Self::NotText { .. } => {
-                "--format xlsx reads an .xlsx workbook; unpack other files, or save them as CSV"
+                "use --format xlsx for an .xlsx workbook; decompress other files, or save them as CSV"
             }
             Self::Workbook { .. } => "save it as .xlsx without a password, or as CSV",
-            Self::WorkbookTooLarge { .. } => "save the sheet as CSV, which may have any size",
-            Self::WorkbookExport => "--excel writes CSV for spreadsheets: --to FILE.csv --excel",
-            Self::Hold(_) => "TMPDIR names another folder for it",
+            Self::WorkbookTooLarge { .. } => "save the sheet as CSV, which has no size limit",
+            Self::WorkbookExport => "export CSV for spreadsheets instead: --to FILE.csv --excel",
+            Self::Hold(_) => "set TMPDIR to use another directory",
             Self::TooMuchToHold { .. } => {
-                "import a CSV or JSON file instead, or give --decimal, --date-order and --time-unit"
+                "import a CSV or JSON file instead, or specify --decimal, --date-order and --time-unit"
             }
             Self::NotFromPipe { .. } | Self::ResumeFromPipe => "save the input as a file first",
-            Self::Changed { .. } => "import a copy that nobody writes to, or pipe it in",
+            Self::Changed { .. } => "import a copy that is not being written to, or pipe it in",
             Self::UnknownEncoding { .. } => {
-                "usual ones are utf-8, utf-16le, windows-1252, macintosh, gbk and shift_jis"
+                "common encodings are utf-8, utf-16le, windows-1252, macintosh, gbk and shift_jis"
             }
             Self::NoForm { .. } => "CAST it to TEXT in a --query",
-            Self::NoColumnFor { .. } => "--columns names the others",
-            Self::TooManyColumns { .. } => "--columns chooses among them",
+            Self::NoColumnFor { .. } => "use --columns to import the other columns",
+            Self::TooManyColumns { .. } => "use --columns to select fewer columns",
             Self::ColumnTwice { .. } => "rename or remove one of the two",
-            Self::NothingToResume { .. } => "leave out --resume",
+            Self::NothingToResume { .. } => "omit --resume",
             Self::OtherBatches { .. } => {
                 "remove the state file, and import again with --on-conflict nothing"
             }
-            Self::TableExists { .. } => "leave out --create to add the rows to it",
-            Self::TwoDelimiters { .. } => "--delimiter says which",
-            Self::NoKey => "leave out --on-conflict",
+            Self::TableExists { .. } => "omit --create to add the rows to the existing table",
+            Self::TwoDelimiters { .. } => "specify it with --delimiter",
+            Self::NoKey => "omit --on-conflict",
             Self::Copy { .. } => {
                 "\\copy ns.table [(columns)] from|to 'file' [(format csv, delimiter ',')]"
             }
@@ -259,7 +270,7 @@ impl Error {
         })
     }
 
-    /// Whoever read the output does not want more of it.
+    /// Returns whether the reader of the output closed the pipe.
     #[must_use]
     pub fn is_broken_pipe(&self) -> bool {
         matches!(self, Self::Write { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)

@@ -1,5 +1,5 @@
-//! `kalam export`: a table or the rows of a query into a file, as they come. A file appears under its name only when it
-//! is whole.
+//! `kalam export`: streams a table or a query's result to a file. The file appears under its final name only once it is
+//! complete.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -27,30 +27,30 @@ Examples:
   kalam export chat.messages --to messages.parquet
   kalam export --query 'SELECT id, content FROM chat.messages ORDER BY id' --format ndjson
 
-Exit codes: 0 all rows are there, 1 the export failed, 3 no connection or no sign-in,
+Exit codes: 0 all rows were exported, 1 the export failed, 3 connection or sign-in failed,
 130 interrupted.";
 
-/// Write a table, or the rows of a query, to a file
+/// Export a table or a query's result to a file
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
-    /// The table
+    /// Table to export
     #[arg(
         value_name = "NS.TABLE",
         required_unless_present = "query",
         conflicts_with = "query"
     )]
     pub table: Option<String>,
-    /// Namespace of names without one
+    /// Default namespace for unqualified names
     #[arg(long, short = 'n', value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// A SELECT instead of a table
+    /// Export the result of a SELECT instead of a table
     #[arg(long, value_name = "SQL")]
     pub query: Option<String>,
-    /// The file, or - for standard output
+    /// Output file, or - for standard output
     #[arg(short = 'o', long, value_name = "FILE", default_value = "-")]
     pub to: PathBuf,
-    /// How the rows stand in it [default: by the extension; csv on standard output]
+    /// File format [default: from the file extension; csv on standard output]
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub format: Option<Format>,
     #[command(flatten)]
@@ -66,13 +66,13 @@ pub async fn run(args: Args, client: &Client) -> Result<ExitCode, Error> {
                 End::Interrupted { .. } => ExitCode::from(EXIT_INTERRUPTED),
             })
         }
-        // Whoever read our output does not want more of it.
+        // The reader closed the pipe, which is not a failure.
         Err(error) if error.is_broken_pipe() => Ok(ExitCode::SUCCESS),
         Err(error) => Err(error),
     }
 }
 
-/// Exports until the rows end, Ctrl-C is pressed, or it cannot go on.
+/// Exports until the rows run out, Ctrl-C is pressed or an error occurs.
 pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
     let place = Place::new(args.to.clone());
@@ -91,7 +91,7 @@ pub async fn export(args: Args, client: &Client) -> Result<Report, Error> {
         namespace_id: args.namespace.clone(),
         ..SqlRequest::default()
     };
-    // Before the file is touched: a refused statement leaves no file.
+    // Start the query before creating the file, so that a rejected statement leaves no file behind.
     let mut interrupt = std::pin::pin!(tokio::signal::ctrl_c());
     let interrupted = |rows| {
         let end = End::Interrupted { resumable: false };
@@ -150,7 +150,7 @@ fn format_of(args: &Args, place: &Place) -> Result<Format, Error> {
     }
 }
 
-/// The sink, which is made when the columns are known.
+/// Returns the writer, and creates it on the first call, when the schema is known.
 fn begun<'a>(
     sink: &'a mut Option<Sink>,
     target: &mut Option<Target>,
@@ -161,7 +161,9 @@ fn begun<'a>(
     if let Some(target) = target.take() {
         *sink = Some(Sink::begin(target, schema, format, csv)?);
     }
-    Ok(sink.as_mut().expect("the target is taken only to make it"))
+    Ok(sink
+        .as_mut()
+        .expect("the target is only taken to create the writer"))
 }
 
 fn report(place: &Place, rows: u64, started: Instant, end: End) -> Report {

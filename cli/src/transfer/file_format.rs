@@ -1,4 +1,4 @@
-//! Formats, and where rows come from and go to.
+//! File formats, CSV options, and the location that rows are read from or written to.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -8,20 +8,20 @@ use serde::{Deserialize, Serialize};
 
 use super::error::Error;
 
-/// How rows stand in a file.
+/// The file format of an import or export.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// RFC 4180; an empty field without quotes is NULL
+    /// RFC 4180; an unquoted empty field is NULL
     Csv,
-    /// The same with tabs
+    /// Like CSV, with tabs
     Tsv,
-    /// One JSON object a line
+    /// One JSON object per line
     Ndjson,
     /// An array of JSON objects
     Json,
     Parquet,
-    /// A workbook of Excel; for imports only
+    /// An Excel workbook (import only)
     Xlsx,
 }
 
@@ -61,7 +61,7 @@ impl std::fmt::Display for Format {
     }
 }
 
-/// A file, or a standard stream.
+/// A file, or standard input or output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     Standard,
@@ -77,7 +77,7 @@ impl Place {
         }
     }
 
-    /// Whether `path` leads to the file that is read from here, under this name or another.
+    /// Returns whether `path` is the same file as this input, possibly under another name.
     pub fn reads(&self, path: &Path) -> bool {
         let identity = |path: &Path| {
             let metadata = std::fs::metadata(path).ok()?;
@@ -90,7 +90,7 @@ impl Place {
         identity(own).is_some_and(|own| Some(own) == identity(path))
     }
 
-    /// An input may be packed text: `rows.csv.gz`.
+    /// Determines an input's format, looking past a compression suffix as in `rows.csv.gz`.
     pub fn input_format(&self, given: Option<Format>) -> Result<Format, Error> {
         let is_packed = |path: &Path| {
             path.extension().is_some_and(|end| {
@@ -124,28 +124,28 @@ impl std::fmt::Display for Place {
     }
 }
 
-/// How a CSV file is written.
+/// The options for reading and writing CSV.
 #[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[command(next_help_heading = "CSV")]
 pub struct CsvOptions {
-    /// The first line is a row, not the names of the columns
+    /// Treat the first line as data, not as column names
     #[arg(long)]
     pub no_header: bool,
-    /// What stands between fields [default: an import finds it; a comma, in TSV a tab]
+    /// Field separator [default: detected on import; otherwise a comma, or a tab for TSV]
     #[arg(long, value_name = "CHARACTER",  value_parser = delimiter)]
     pub delimiter: Option<char>,
-    /// The field without quotes that stands for NULL
+    /// Unquoted string that represents NULL
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub null: String,
-    /// For spreadsheets: byte order mark, CRLF, and an apostrophe before text that would run as a formula, which an
-    /// import takes off again
+    /// Use spreadsheet conventions: a byte order mark, CRLF, and an apostrophe before text that would run as a formula
+    /// (removed on import)
     #[arg(long)]
     #[serde(default)]
     pub excel: bool,
 }
 
 impl CsvOptions {
-    /// Refuses a text for NULL that would be more than one field, or none.
+    /// Rejects a NULL string that cannot be written as one unquoted field, and `--excel` with other formats.
     pub fn check(&self, format: Format) -> Result<(), Error> {
         let delimiter = char::from(self.delimiter_byte(format));
         match format.is_delimited() {
@@ -158,7 +158,7 @@ impl CsvOptions {
         }
     }
 
-    /// An option that is given and does nothing to an import of `format`.
+    /// Returns an option that is set but has no effect on an import of `format`.
     pub fn without_effect(&self, format: Format) -> Option<&'static str> {
         match format {
             Format::Csv | Format::Tsv => None,
@@ -168,10 +168,10 @@ impl CsvOptions {
         }
     }
 
-    /// The one that is given, else the usual one.
+    /// Returns the `--delimiter`, or the format's default.
     pub fn delimiter_byte(&self, format: Format) -> u8 {
         let usual = if format == Format::Tsv { '\t' } else { ',' };
-        u8::try_from(self.delimiter.unwrap_or(usual)).expect("`delimiter` takes nothing but ASCII")
+        u8::try_from(self.delimiter.unwrap_or(usual)).expect("`delimiter` accepts only ASCII")
     }
 }
 

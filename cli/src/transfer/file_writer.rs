@@ -1,4 +1,4 @@
-//! Batches into a file of one of the formats.
+//! Writes exported record batches to a file in the selected format.
 
 mod text;
 
@@ -17,20 +17,22 @@ use self::text::Text;
 use super::error::Error;
 use super::file_format::{CsvOptions, Format, Place};
 
-/// What the process has open already. Who gave it a file there may have written to it.
+/// Paths of descriptors that the process already has open. They are appended to, because the caller may already have
+/// written to them.
 const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
 
-/// What the bytes go to.
+/// The destination of an export.
 pub struct Target {
     name: String,
     out: Out,
 }
 
+/// The kind of destination, which determines how it is opened and closed.
 enum Out {
     Standard(io::Stdout),
-    /// A pipe, a device or an open file: written as it is.
+    /// A pipe, a device or an already open file, which is written directly.
     Special(File),
-    /// Takes its name when it is whole.
+    /// A temporary file that is renamed to the given path once it is complete.
     File(NamedTempFile, PathBuf),
 }
 
@@ -72,7 +74,7 @@ impl Out {
         if is_open || there.as_ref().is_some_and(|there| !there.is_file()) {
             return Ok(Self::Special(File::options().append(true).open(path)?));
         }
-        // A link leads to the new file as it did to the old one.
+        // Resolve symlinks, so that a link to the old file points to the new one.
         let path = match there {
             Some(_) => path.canonicalize()?,
             None => path.to_owned(),
@@ -81,15 +83,15 @@ impl Out {
             Some(folder) if !folder.as_os_str().is_empty() => folder,
             _ => Path::new("."),
         };
-        // An error that names the folder, and not a file that nobody asked for.
+        // Check the directory first, so that an error does not mention a temporary file that the user never named.
         std::fs::metadata(folder)?;
         let mut builder = tempfile::Builder::new();
         builder.prefix(".kalam-export-");
         #[cfg(unix)]
         {
             use std::os::unix::fs::PermissionsExt as _;
-            // As the file that it replaces, or as any new one, of which the process's mask takes away what others shall
-            // not have.
+            // Keep the permissions of the file being replaced. A new file gets the default permissions, restricted by
+            // the umask.
             let mode = there.map_or(0o666, |there| there.permissions().mode() & 0o777);
             builder.permissions(std::fs::Permissions::from_mode(mode));
         }
@@ -121,7 +123,7 @@ impl Write for Target {
     }
 }
 
-/// Writes batches in one format.
+/// A writer for one of the export formats.
 pub enum Sink {
     Text(Text),
     Parquet {

@@ -1,5 +1,6 @@
-//! How a column is written, seen from all its values: the decimal mark, the order of dates, the unit of numbers that stand
-//! for times. What the values leave open is asked, not guessed.
+//! Infers a column's format from all of its values: the decimal mark, the date order and the unit of numeric times.
+//!
+//! If the values are ambiguous, the import fails and asks for an option. It never guesses.
 
 mod candidates;
 mod decimal_mark;
@@ -17,17 +18,18 @@ use super::input_options::{ReadOptions, given_for};
 use super::notices::Notes;
 use super::reader::Cell;
 
-/// What the values of one column have shown so far.
+/// The evidence collected from the values of one column.
 pub struct Survey {
     field: Field,
     marks: Marks,
     orders: Evidence<DateOrder>,
-    /// The first date that depends on the order.
+    /// The first date whose meaning depends on the order.
     open_date: Option<Witness>,
     units: Units,
 }
 
-/// What a whole input shows. It counts for a column whose own values do not tell, and so only when no more can come.
+/// The conventions that all columns of the input agree on. They apply to a column whose own values are ambiguous, and
+/// only once the whole input has been read.
 #[derive(Clone, Copy)]
 pub struct Whole {
     mark: Option<DecimalMark>,
@@ -87,7 +89,8 @@ impl Survey {
         }
     }
 
-    /// Says what it has found. Without `whole`, more values may come.
+    /// Decides the column's format and prints what was inferred. Without the input-wide conventions, more values may
+    /// still follow.
     pub fn form(
         &mut self,
         options: &ReadOptions,

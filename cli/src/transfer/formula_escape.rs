@@ -1,8 +1,9 @@
-//! Text that a spreadsheet would run as a formula. An apostrophe before it keeps it text there.
+//! Prevents CSV injection. A spreadsheet runs some text as a formula unless it starts with an apostrophe.
 
 use std::borrow::Cow;
 
-/// Text that has such apostrophes already gets one more, so that [`unguarded`] gives back every text as it was.
+/// Prefixes formula-like text with an apostrophe. Text that is already prefixed gets another one, so that `unescape`
+/// restores every value exactly.
 pub fn guarded(text: &str) -> Cow<'_, str> {
     match needs_guard(text) {
         true => Cow::Owned(format!("'{text}")),
@@ -10,7 +11,7 @@ pub fn guarded(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// None: it has no such apostrophe.
+/// Removes the apostrophe that `escape` added. Returns `None` if there is none.
 pub fn unguarded(text: &str) -> Option<&str> {
     text.strip_prefix('\'').filter(|rest| needs_guard(rest))
 }

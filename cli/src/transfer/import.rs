@@ -1,4 +1,5 @@
-//! `kalam import`: a file into a table, batch by batch. Ends early without losing count: the state file says what is in.
+//! `kalam import`: loads a file into a table in batches. A state file records the progress, so that an interrupted
+//! import can be resumed.
 
 mod drop_new_table;
 mod prepare;
@@ -40,35 +41,35 @@ Examples:
   kalam import orders.xlsx --into shop.orders --create --key order_id
   kalam import orders.csv.gz --into shop.orders --date-order dmy --null n/a
   kalam import - --into chat.messages --format ndjson < messages.ndjson
-  kalam import messages.csv --into chat.messages --rejects refused.ndjson
+  kalam import messages.csv --into chat.messages --rejects rejected.ndjson
   kalam import messages.csv --into chat.messages --resume
 
-Exit codes: 0 all rows are in, 1 rows were refused or the import failed, 3 no connection or
-no sign-in, 130 interrupted.";
+Exit codes: 0 all rows were imported, 1 rows were rejected or the import failed, 3 connection or
+sign-in failed, 130 interrupted.";
 
-/// Put the rows of a file into a table
+/// Import a file into a table
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Args {
-    /// The file, or - for standard input
+    /// Input file, or - for standard input
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The table
+    /// Target table
     #[arg(long, value_name = "NS.TABLE")]
     pub into: String,
-    /// Namespace of the table, if its name has none
+    /// Namespace of the table, if its name is unqualified
     #[arg(long, short = 'n', value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// How the rows stand in it [default: by the extension]
+    /// File format [default: from the file extension]
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub format: Option<Format>,
-    /// The columns to fill [default: those of the header, else all]
+    /// Columns to fill [default: those in the header, or else all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub columns: Vec<String>,
-    /// Make the table from the file, and show the statement
+    /// Create the table from the file, and print the CREATE statement
     #[arg(long)]
     pub create: bool,
-    /// The primary key of that table [default: a new column that numbers the rows]
+    /// Primary key of the new table [default: an added column with generated ids]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "create")]
     pub key: Vec<String>,
     #[command(flatten)]
@@ -77,31 +78,31 @@ pub struct Args {
     pub reading: ReadOptions,
     #[command(flatten)]
     pub sending: Sending,
-    /// Keep refused rows in a file, a JSON object a line
+    /// Write rejected rows to a file, one JSON object per line
     #[arg(long, value_name = "FILE")]
     pub rejects: Option<PathBuf>,
-    /// Give up when more rows are refused
+    /// Abort when more than this many rows are rejected
     #[arg(long, value_name = "N")]
     pub max_rejects: Option<u64>,
-    /// Go on with an import that was broken off
+    /// Continue an interrupted import
     #[arg(long)]
     pub resume: bool,
-    /// Where to keep what is in [default: FILE.import-state]
+    /// File that records the import's progress [default: FILE.import-state]
     #[arg(long, value_name = "FILE")]
     pub state: Option<PathBuf>,
 }
 
-/// How rows travel.
+/// The options that control how rows are sent.
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Sending")]
 pub struct Sending {
-    /// Rows of one statement; fewer where they have many columns or bytes
+    /// Rows per statement; reduced automatically for wide or large rows
     #[arg(long, value_name = "N", default_value = "1000", value_parser = clap::value_parser!(u32).range(1..=65_535))]
     pub batch_rows: u32,
-    /// Statements on their way at once
+    /// Number of statements in flight
     #[arg(long, value_name = "N", default_value = "4", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub in_flight: u32,
-    /// What to do with a row whose key is there
+    /// Action for a row whose primary key already exists
     #[arg(long, value_enum, value_name = "ACTION", default_value = "error")]
     pub on_conflict: OnConflict,
 }
@@ -117,7 +118,7 @@ impl Default for Sending {
 }
 
 impl Args {
-    /// Everything but the file and the table as it is by default.
+    /// Returns the default arguments for importing a file into a table.
     pub fn new(file: PathBuf, into: String) -> Self {
         Self {
             file,
@@ -148,7 +149,7 @@ pub async fn run(args: Box<Args>, client: &Client) -> Result<ExitCode, Error> {
     })
 }
 
-/// Imports until the input ends, Ctrl-C is pressed, or it cannot go on.
+/// Imports until the input ends, Ctrl-C is pressed or an error occurs.
 pub async fn import(args: Args, client: &Client) -> Result<Report, Error> {
     let started = Instant::now();
     let input = input_of(&args)?;
@@ -192,7 +193,7 @@ pub async fn import(args: Args, client: &Client) -> Result<Report, Error> {
     })
 }
 
-/// The report has the counts and the end.
+/// Sends all batches. The returned report has only the counts and the completion status.
 async fn send(
     args: &Args,
     begun: Begun,
@@ -236,7 +237,7 @@ async fn send(
         .await;
     let mut progress = lock(&run.writer.progress);
     let may_have_stored = args.resume || progress.possible_writes > 0;
-    // A new table stays for the rows of an import that finished, or that Ctrl-C or the server interrupted.
+    // Keep a new table if it may have rows and the import finished, or was interrupted by Ctrl-C or a server error.
     if may_have_stored && matches!(driven, Ok(_) | Err(Error::Link(_))) {
         *new_table = None;
     }
@@ -277,7 +278,7 @@ fn show_length(bar: &ProgressBar, source: &Source) {
     bar.set_length(source.outline.length.unwrap_or(0));
 }
 
-/// Where the rows come from. Those that are refused must not overwrite it.
+/// Describes the input, and checks that `--rejects` would not overwrite it.
 fn input_of(args: &Args) -> Result<Input, Error> {
     let place = Place::new(args.file.clone());
     if let Some(path) = args.rejects.as_ref().filter(|path| place.reads(path)) {
@@ -297,7 +298,7 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
     progress.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads on a thread of its own, for which nobody waits: it may hang on an input that says nothing more.
+/// Reads the input on a detached thread. It is never joined, because it may block forever on an idle pipe.
 fn read(
     mut source: Source,
     state: State,
@@ -306,13 +307,14 @@ fn read(
     let (done, outcome) = oneshot::channel();
     std::thread::spawn(move || {
         let outcome = cut(&mut source, &state, &sender);
-        // First the outcome, then the end of the batches: whoever sees that finds the outcome there.
+        // Send the outcome before closing the channel, so that it is available when the receiver sees the end.
         let _ = done.send(outcome);
         drop(sender);
     });
     outcome
 }
 
+/// The sending phase of an import.
 struct Run {
     writer: Writer,
     in_flight: usize,
@@ -324,8 +326,10 @@ struct Run {
 }
 
 impl Run {
-    /// False: interrupted. What was on its way is awaited, so that the counts are exact, until Ctrl-C is pressed again:
-    /// a server that does not answer would keep the user waiting.
+    /// Sends batches until the input ends, and returns false if interrupted.
+    ///
+    /// After Ctrl-C it waits for the requests in flight, so that the counts are exact. A second Ctrl-C stops waiting,
+    /// in case the server does not respond.
     async fn drive(
         &self,
         receiver: mpsc::Receiver<Batch>,

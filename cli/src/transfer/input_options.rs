@@ -1,4 +1,4 @@
-//! What users can say about an input where the input itself does not show it.
+//! Options that describe the input where its format cannot be detected.
 
 use std::str::FromStr;
 
@@ -10,32 +10,32 @@ use super::convert::{DateOrder, DecimalMark, TimeUnit};
 use super::error::Error;
 use super::file_format::Format;
 
-/// How an input is read.
+/// The options that override format detection.
 #[derive(clap::Args, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[command(next_help_heading = "Reading (by default as the file shows it)")]
+#[command(next_help_heading = "Input format (detected by default)")]
 pub struct ReadOptions {
-    /// Encoding of the text: utf-8, utf-16le, windows-1252, shift_jis, …
+    /// Text encoding: utf-8, utf-16le, windows-1252, shift_jis, …
     #[arg(long, value_name = "NAME")]
     pub encoding: Option<String>,
-    /// How many lines stand above the header
+    /// Number of lines to skip before the header
     #[arg(long, value_name = "N")]
     pub skip_lines: Option<u64>,
-    /// The sheet of a workbook [default: the first]
+    /// Workbook sheet to import [default: the first]
     #[arg(long, value_name = "NAME")]
     pub sheet: Option<String>,
-    /// What stands before a fraction: point or comma
+    /// Decimal mark: point or comma
     #[arg(long, value_name = "[COLUMN=]MARK", value_delimiter = ',')]
     pub decimal: Vec<ForColumn<DecimalMark>>,
     /// Order of day, month and year in dates like 03/04/2024: dmy, mdy or ymd
     #[arg(long, value_name = "[COLUMN=]ORDER", value_delimiter = ',')]
     pub date_order: Vec<ForColumn<DateOrder>>,
-    /// What numbers in columns of times count: seconds, milliseconds, microseconds, nanoseconds, days or excel
+    /// Unit of numbers in date and time columns: seconds, milliseconds, microseconds, nanoseconds, days or excel
     #[arg(long, value_name = "[COLUMN=]UNIT", value_delimiter = ',')]
     pub time_unit: Vec<ForColumn<TimeUnit>>,
 }
 
 impl ReadOptions {
-    /// Refuses the options that mean nothing for `format`.
+    /// Rejects the options that do not apply to `format`.
     pub fn check(&self, format: Format) -> Result<(), Error> {
         let is_workbook = format == Format::Xlsx;
         let option = if self.sheet.is_some() && !is_workbook {
@@ -59,7 +59,7 @@ impl ReadOptions {
     }
 }
 
-/// The value of an option for one column, or for all.
+/// An option value that applies to one column or to all columns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForColumn<T> {
     pub column: Option<String>,
@@ -89,14 +89,14 @@ impl<T: ValueEnum> FromStr for ForColumn<T> {
     }
 }
 
-/// What is given for this column, else for all.
+/// Returns the value given for this column, or else the value given for all columns.
 pub fn given_for<T: Copy>(given: &[ForColumn<T>], column: &str) -> Option<T> {
     let own = given.iter().rfind(|given| given.names(column));
     let for_all = || given.iter().rfind(|given| given.column.is_none());
     own.or_else(for_all).map(|given| given.value)
 }
 
-/// As it is typed after its option.
+/// Returns a value's spelling on the command line.
 pub fn word_for(value: &impl ValueEnum) -> String {
     let word = value.to_possible_value().expect("no value is hidden");
     word.get_name().to_owned()

@@ -1,6 +1,7 @@
-//! Batches of rows on their way to the server: one INSERT each, several at a time, each under an id of its own so that
-//! it is written once however often it is sent. A batch that is refused is halved until the rows that are at fault stand
-//! alone.
+//! Sends rows to the server in batches, with one INSERT per batch and several in flight.
+//!
+//! Each batch has its own request id, which makes retries idempotent. A rejected batch is split in half repeatedly
+//! until the offending rows are isolated.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,32 +15,33 @@ use super::row_source::{Params, Row, Source};
 use super::state_file::State;
 use super::target_table::{OnConflict, Table, quoted};
 
-/// What the server takes in one statement.
+/// The server's limit on parameters per statement.
 const PARAMETERS_MAX: usize = 65_535;
-// Leaves room in a request of 10 MB for what JSON adds, and in a command of 16 MB.
+// Leaves room for JSON overhead within the 10 MB request limit and the 16 MB command limit.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-// Half a minute in all, after which a person should look.
+// With exponential backoff this adds up to about half a minute, after which the user should investigate.
 const ATTEMPTS_MAX: u32 = 9;
 const DELAY_FIRST: Duration = Duration::from_millis(100);
 
-/// Rows that go into one statement.
+/// The rows of one INSERT statement.
 pub struct Batch {
     pub number: u64,
     pub columns: Vec<Field>,
     pub rows: Vec<ReadyRow>,
-    /// Rows among them that are none.
+    /// The rows in this range of the input that could not be converted.
     pub refused: Vec<Refused>,
     pub last_line: u64,
 }
 
+/// A converted row, with its line number and original text for error reports.
 pub struct ReadyRow {
     pub line: u64,
     pub params: Params,
     pub input: String,
 }
 
-/// Cuts the input into batches until it ends or nobody takes them. The same input is always cut the same way, so
-/// those that `state` has dealt with are passed over.
+/// Splits the input into batches until it ends or the receiver is dropped. Splitting is deterministic, so the batches
+/// that `state` records as done can be skipped.
 pub fn cut(source: &mut Source, state: &State, sender: &mpsc::Sender<Batch>) -> Result<(), Error> {
     let mut number = 0;
     let mut batch = Vec::new();
@@ -51,7 +53,7 @@ pub fn cut(source: &mut Source, state: &State, sender: &mpsc::Sender<Batch>) -> 
             bytes += row.input.len();
             batch.push(row);
         }
-        // The objects of JSON may bring more columns than the plan has.
+        // JSON objects can introduce more columns than the plan has.
         let rows_max = state
             .plan
             .batch_rows
@@ -114,24 +116,25 @@ fn ready(number: u64, columns: Vec<Field>, all: Vec<Row>) -> Batch {
     }
 }
 
-/// Sends batches.
+/// Sends batches, retrying and splitting them as needed.
 pub struct Writer {
     pub client: Client,
     pub table: Table,
     pub on_conflict: OnConflict,
-    /// Whether the server may have forgotten the request ids of the run that is resumed.
+    /// Whether the server may have expired the request ids of the run being resumed.
     pub ids_forgotten: bool,
     pub progress: Arc<Mutex<Progress>>,
 }
 
-/// A batch, or a part of one that was refused.
+/// A batch, or one part of a rejected batch.
 struct Piece<'a> {
     id: String,
     rows: &'a [ReadyRow],
 }
 
+/// The server's verdict on one INSERT.
 enum Answer {
-    /// How many rows were written.
+    /// The number of rows written.
     Written(u64),
     Refused(String, ErrorCode),
 }
@@ -176,7 +179,7 @@ impl Writer {
             }
             let (first, second) = piece.rows.split_at(piece.rows.len() / 2);
             let id = &piece.id;
-            // The first half is taken first: of two rows with one key the earlier stays.
+            // Process the first half first, so that the earlier of two rows with the same key is kept.
             pieces.push(Piece {
                 id: format!("{id}.1"),
                 rows: second,
@@ -194,7 +197,7 @@ impl Writer {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sends until there is an answer that says something about the rows.
+    /// Sends one INSERT, retrying transient errors until the server accepts or rejects the rows.
     async fn send(&self, columns: &[Field], piece: &Piece<'_>) -> Result<Answer, Error> {
         let rows = piece.rows;
         let import_id = self.progress().state.import_id.clone();
@@ -242,8 +245,8 @@ impl Writer {
         }
     }
 
-    /// Whether a row that violates its key was written by the run that is resumed. Only where the server no longer
-    /// knows that by the request id.
+    /// Returns whether a row with a duplicate key was written by the run being resumed. This lookup is only needed once
+    /// the server has expired that run's request ids.
     async fn is_there(
         &self,
         columns: &[Field],
@@ -286,7 +289,8 @@ fn reason(error: &LinkError) -> String {
     }
 }
 
-/// For certain: a request that got no answer, or ran out of time, may have been carried out.
+/// Returns whether a failed request certainly wrote nothing. A request that timed out or got no response may have been
+/// executed.
 fn has_written_nothing(error: &LinkError) -> bool {
     match fate(error) {
         Fate::Rows(_) => true,
@@ -297,11 +301,11 @@ fn has_written_nothing(error: &LinkError) -> bool {
     }
 }
 
-/// What a failed request means for its rows.
+/// The meaning of a failed request for its rows.
 enum Fate {
-    /// Some of them are at fault.
+    /// At least one row is invalid.
     Rows(ErrorCode),
-    /// None are, and it may pass.
+    /// The error is transient, so the request can be retried.
     Again,
     End,
 }

@@ -1,30 +1,31 @@
-//! Lines of an input, with the line ends of any system.
+//! Reads an input line by line, with LF, CRLF or CR line endings.
 
 use std::io::{self, BufRead, Read as _};
 
 use super::error::Error;
 
-// More than any request may have.
+// Larger than any request that the server accepts.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// The text of one row, without its line end.
+/// The text of one row, without its line ending.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Record {
-    /// On which it begins, from 1.
+    /// The 1-based line on which the record starts.
     pub line: u64,
     pub bytes: Vec<u8>,
 }
 
+/// The line endings that an input uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineEnd {
-    /// LF or CRLF. A CR alone is a character like any other.
+    /// LF or CRLF. A lone CR is an ordinary character.
     LineFeed,
-    /// A CR alone too.
+    /// LF, CRLF or a lone CR.
     Any,
 }
 
 impl LineEnd {
-    /// By the first one outside quotes.
+    /// Detects the line ending from the first one outside quotes.
     pub fn of(head: &[u8]) -> Self {
         let mut in_quotes = false;
         let first = head.iter().position(|byte| {
@@ -38,11 +39,12 @@ impl LineEnd {
     }
 }
 
+/// A reader that counts lines and limits their length.
 pub struct Lines<R> {
     input: R,
     name: String,
     end: LineEnd,
-    /// How many are read.
+    /// Number of lines read so far.
     pub count: u64,
 }
 
@@ -56,7 +58,8 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Appends a line with its end, or so much of it that `record` is too long. False: there is none.
+    /// Appends a line with its ending, stopping once `record` exceeds the size limit. Returns false at the end of the
+    /// input.
     pub fn append_to(&mut self, record: &mut Vec<u8>) -> Result<bool, Error> {
         let before = record.len();
         let mut input = (&mut self.input).take((RECORD_BYTES_MAX + 1 - before) as u64);

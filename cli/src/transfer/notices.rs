@@ -1,4 +1,4 @@
-//! What an import says about how it reads its input: each thing once, on standard error.
+//! Prints an import's notes and warnings to standard error, each only once.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -11,8 +11,9 @@ use crate::output::harmless;
 const EXCERPT_CHARS_MAX: usize = 60;
 const LISTED_MAX: usize = 20;
 
+/// A printer that suppresses duplicate notices.
 pub struct Notes {
-    /// Makes room for each line.
+    /// The progress bar, which is suspended while a notice is printed.
     pub bar: ProgressBar,
     said: HashSet<String>,
 }
@@ -23,12 +24,12 @@ impl Notes {
         Self { bar, said }
     }
 
-    /// Something was found out.
+    /// Prints a note about something that was detected.
     pub fn note(&mut self, text: impl Display) {
         self.say(format!("note: {text}"));
     }
 
-    /// Something is left out, or may be meant otherwise.
+    /// Prints a warning about data that is skipped or may be misread.
     pub fn warn(&mut self, text: impl Display) {
         self.say(format!("warning: {text}"));
     }
@@ -38,14 +39,14 @@ impl Notes {
             return;
         }
         self.bar.suspend(|| {
-            // Nobody reads it: the import is the same.
+            // Ignore a failed write, which does not affect the import.
             let _ = writeln!(io::stderr().lock(), "{}", harmless(&text));
         });
         self.said.insert(text);
     }
 }
 
-/// As much of a value as a message has room for.
+/// Truncates a value for use in a message.
 pub fn excerpt(text: &str) -> String {
     match text.char_indices().nth(EXCERPT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -53,7 +54,7 @@ pub fn excerpt(text: &str) -> String {
     }
 }
 
-/// As many names as a message has room for.
+/// Formats a list of names for a message, truncating a long list.
 pub fn listed(names: &[impl AsRef<str>]) -> String {
     let shown = names.iter().take(LISTED_MAX);
     let shown: Vec<_> = shown

@@ -1,4 +1,4 @@
-//! What of an import is dealt with: counts, refused rows, and the state file that outlives the program.
+//! Tracks an import's progress: the counts, the rejected rows and the state file that allows resuming.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -12,12 +12,12 @@ use super::error::Error;
 use super::state_file::State;
 use crate::output::harmless;
 
-// What comes after the last state is repeated under the same request ids, so a little may be missing.
+// Batches after the last saved state are resent with the same request ids, so the state may safely lag a little.
 const SAVE_EVERY: Duration = Duration::from_millis(200);
-// The rest is in the file of refused rows.
+// Further rejected rows appear only in the `--rejects` file.
 const SHOWN_MAX: u64 = 20;
 
-/// A row that the server, or the reader, does not take.
+/// A row that the server or the reader rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     pub line: u64,
@@ -25,7 +25,7 @@ pub struct Refused {
     pub input: String,
 }
 
-/// What became of one batch.
+/// The outcome of one batch.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
     pub rows: u64,
@@ -34,11 +34,12 @@ pub struct Written {
     pub last_line: u64,
 }
 
+/// The progress of a running import. Batches finish in any order, but are recorded in input order.
 pub struct Progress {
     pub state: State,
-    /// Requests of this run that have written rows, or may have.
+    /// Number of requests in this run that wrote rows or may have.
     pub possible_writes: u64,
-    /// Finished batches whose predecessors are not.
+    /// Finished batches that are waiting for an earlier batch.
     ahead: BTreeMap<u64, Written>,
     path: Option<PathBuf>,
     saved: Instant,
@@ -102,20 +103,21 @@ impl Progress {
     fn show(&self, refused: &Refused) {
         let shown = self.state.refused;
         let text = match shown {
-            // The reason may quote the row.
+            // The reason may quote row data.
             ..=SHOWN_MAX => format!("line {}: {}", refused.line, harmless(&refused.reason)),
             _ if shown == SHOWN_MAX + 1 => {
-                "more rows are refused: --rejects FILE keeps them all".to_owned()
+                "more rows were rejected; use --rejects FILE to save all of them".to_owned()
             }
             _ => return,
         };
         self.bar.suspend(|| {
-            // Nobody reads it: the counts of the end are still right.
+            // Ignore a failed write, because the final counts are still correct.
             let _ = writeln!(io::stderr().lock(), "{text}");
         });
     }
 
-    /// Before the halves of a batch are sent: sending it as a whole again would then write rows twice.
+    /// Records that a batch is being split. This must be saved before the halves are sent, because resending the whole
+    /// batch after a resume would write rows twice.
     pub fn halve(&mut self, id: &str) -> Result<(), Error> {
         self.state.halved.insert(id.to_owned());
         self.save()
@@ -132,7 +134,7 @@ impl Progress {
         }
     }
 
-    /// The import is whole, or has stored nothing: there is nothing to resume.
+    /// Removes the state file, because the import is complete or stored nothing.
     pub fn end(&mut self) -> Result<(), Error> {
         self.save()?;
         let Some(path) = &self.path else {
@@ -145,7 +147,7 @@ impl Progress {
     }
 }
 
-/// The file of refused rows: a JSON object a line.
+/// The `--rejects` file, with one JSON object per line.
 struct Rejects {
     name: String,
     file: io::BufWriter<File>,
@@ -153,8 +155,8 @@ struct Rejects {
 }
 
 impl Rejects {
-    /// Goes on after `bytes`: what a broken run wrote beyond its state is written again. A file that is shorter is another
-    /// one, and is gone on with as it is.
+    /// Opens the file and truncates it to `bytes`, because anything that an interrupted run wrote beyond its saved
+    /// state is written again. A shorter file must be a different file, so it is simply appended to.
     fn open(path: &Path, bytes: u64) -> Result<Self, Error> {
         let name = path.display().to_string();
         let open = || -> io::Result<(File, u64)> {
@@ -165,7 +167,7 @@ impl Rejects {
                 .truncate(false)
                 .open(path)?;
             let metadata = file.metadata()?;
-            // A pipe or a device has no length, and no place to go on at.
+            // A pipe or a device cannot be truncated or seeked.
             if !metadata.is_file() {
                 return Ok((file, 0));
             }
@@ -207,7 +209,7 @@ impl Rejects {
     }
 }
 
-/// Shows itself only on a terminal.
+/// Creates a progress bar, which is visible only on a terminal.
 pub fn bar(length: Option<u64>, unit: &str) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr());
     bar.with_style(style(length, unit))

@@ -1,5 +1,6 @@
-//! The rows of an input as its format has them, before anything is known about what their values mean. An import reads
-//! rows twice: first to see how their values are written, then to send them.
+//! Reads the raw rows of an input in any format, without interpreting their values.
+//!
+//! An import reads the rows twice: first to infer the format of their values, then to send them.
 
 mod delimited;
 mod encoding;
@@ -27,24 +28,24 @@ use super::input_options::ReadOptions;
 use super::notices::Notes;
 use super::rejection::Refusal;
 
-/// An input, and what the user has said about it.
+/// An input and the options that the user gave for it.
 #[derive(Clone)]
 pub struct Input {
     pub place: Place,
     pub format: Format,
-    /// Those of `--columns`.
+    /// The columns of `--columns`.
     pub columns: Vec<String>,
     pub csv: CsvOptions,
     pub options: ReadOptions,
     pub watch: Arc<Watch>,
 }
 
-/// Shared between the thread that reads and the one that waits for it.
+/// State shared between the reader thread and the task that waits for it.
 #[derive(Default)]
 pub struct Watch {
-    /// Bytes that are read; rows for Parquet and workbooks.
+    /// Number of bytes read, or of rows for Parquet and workbooks.
     pub position: AtomicU64,
-    /// Nobody waits any more.
+    /// Whether the import has stopped waiting for the reader.
     pub is_abandoned: AtomicBool,
 }
 
@@ -57,74 +58,77 @@ impl Watch {
     }
 }
 
+/// A rewindable source of raw rows in one file format.
 pub trait Reader: Send {
     fn next(&mut self) -> Result<Option<RawRow<'_>>, Error>;
 
-    /// Goes back to the first row that is not released. What the rows so far have shown about the format is settled.
+    /// Returns to the first unreleased row, and finalizes what the rows so far revealed about the format.
     fn rewind(&mut self, notes: &mut Notes) -> Result<(), Error>;
 
-    /// The rows so far will not be read again. Only a pipe has to hold them.
+    /// Declares that the rows so far will not be read again, so that a pipe can stop buffering them.
     fn release(&mut self) {}
 
-    /// Of the input's columns. JSON gets more of them as it is read.
+    /// Returns the names of the input's columns. For JSON the list grows as rows are read.
     fn names(&self) -> &[String];
 
     fn outline(&self) -> Outline;
 }
 
-/// What a reader knows beside its rows.
+/// Metadata about an input.
 #[derive(Default)]
 pub struct Outline {
-    /// What [`Watch::position`] counts to. None: a pipe, whose end may be far.
+    /// The final value of the read position, or `None` for a pipe, whose length is unknown.
     pub length: Option<u64>,
     pub delimiter: Option<char>,
     pub point: PointIs,
-    /// By the place of the column, where the format has types.
+    /// The column types by column index, if the format has types.
     pub types: BTreeMap<usize, DataType>,
 }
 
+/// One row as the reader found it.
 pub struct RawRow<'a> {
-    /// Where it begins in the file; for Parquet its number. From 1.
+    /// The 1-based line on which the row starts, or the row number for Parquet.
     pub line: u64,
-    /// As it stood there.
+    /// The row's original text.
     pub input: &'a str,
-    /// Those of the reader.
+    /// The reader's column names.
     pub names: &'a [String],
     pub cells: Result<Cells<'a>, Refusal>,
 }
 
-/// Each with the place of its column among the reader's names. None at all: a line of spaces.
+/// The values of a row, each with its index in the reader's column names. A whitespace-only line has none.
 pub type Cells<'a> = Vec<(usize, Cell<'a>)>;
 
+/// One raw value of a row.
 #[derive(Clone, Debug)]
 pub enum Cell<'a> {
     Null,
-    /// As people write values.
+    /// Text, possibly in a human format.
     Text(Cow<'a, str>),
-    /// A number of JSON, as it is written, or Python's `NaN`, `Infinity` or `-Infinity`.
+    /// A JSON number as written, or Python's `NaN`, `Infinity` or `-Infinity`.
     Number(&'a str),
-    /// An object or array of JSON, as it is written.
+    /// A JSON object or array as written.
     Nested(&'a str),
-    /// A number of a spreadsheet.
+    /// A number from a spreadsheet.
     Computed(f64),
-    /// What a spreadsheet shows for a formula that fails.
+    /// A spreadsheet's error value for a failed formula.
     Failed(String),
     Typed(Value),
-    /// A time whose nanoseconds are cut.
+    /// A time whose nanoseconds were truncated.
     Cut(Value),
 }
 
 /// The columns that an input is expected to have.
 #[derive(Clone, Copy)]
 pub enum Expected<'a> {
-    /// Those of a table, or the chosen ones of them.
+    /// The columns of an existing table, or those selected from it.
     Columns(&'a [Field]),
-    /// There is no table yet: those that `--columns` names, else any.
+    /// The columns of `--columns` for a table that does not exist yet. An empty list accepts any columns.
     New(&'a [String]),
 }
 
 impl Expected<'_> {
-    /// For an input that has no names of its own.
+    /// Returns the column names to use for an input without a header.
     fn names(self) -> Vec<String> {
         match self {
             Self::Columns(columns) => columns.iter().map(|field| field.name.clone()).collect(),
@@ -160,7 +164,7 @@ impl Input {
         Error::Read { name, source }
     }
 
-    /// For the formats that are read from their end.
+    /// Opens the input as a seekable file, for formats that are read from the end.
     fn whole_file(&self) -> Result<std::fs::File, Error> {
         match &self.place {
             Place::File(path) => {

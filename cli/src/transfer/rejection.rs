@@ -1,26 +1,27 @@
-//! Why one row is not sent. The other rows are left alone.
+//! The reasons for rejecting a single row. A rejection does not affect the other rows.
 
 use kalam_link::DataType;
 
 use super::csv::Malformed;
 
+/// The reason why a row is rejected before it is sent.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    #[error("it is not text in {encoding}: --encoding names another")]
+    #[error("the row is not valid {encoding}; use --encoding to set the encoding")]
     NotText { encoding: &'static str },
-    #[error("it is no JSON object or array: {0}")]
+    #[error("the row is not a JSON object or array: {0}")]
     NotJson(#[from] serde_json::Error),
     #[error("{found} fields instead of {wanted}")]
     FieldCount { found: usize, wanted: usize },
-    #[error("{found} cells instead of {wanted}")]
+    #[error("{found} values instead of {wanted}")]
     CellCount { found: usize, wanted: usize },
-    #[error("it has two values for `{column}`")]
+    #[error("the row has two values for `{column}`")]
     TwoValues { column: String },
-    #[error("none of its keys is a column of the table")]
+    #[error("none of the row's keys is a column of the table")]
     NoKnownKey,
-    #[error("`{column}` has a value that no column keeps")]
+    #[error("`{column}` has a value that cannot be stored without loss")]
     Lost { column: String },
     #[error("field {field}: {source} (column `{column}`)")]
     Field {
@@ -32,31 +33,31 @@ pub enum Refusal {
     Value { column: String, source: BadValue },
 }
 
-/// Why a value does not go into its column.
+/// The reason why a value cannot be stored in its column.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadValue {
     #[error("'{shown}' is not a valid {data_type}")]
     Invalid { shown: String, data_type: DataType },
-    #[error("'{shown}' is not a valid {data_type}: --null '{shown}' reads it as NULL")]
+    #[error("'{shown}' is not a valid {data_type}; use --null '{shown}' to read it as NULL")]
     MayBeNull { shown: String, data_type: DataType },
-    #[error("'{shown}' does not suit the column, which has {form}: {option} says another")]
+    #[error("'{shown}' does not match the column, which has {form}; use {option} to override")]
     OtherForm {
         shown: String,
         form: &'static str,
         option: &'static str,
     },
     #[error(
-        "'{shown}' may be a date without hyphens: --date-order ymd reads the date, --time-unit the number"
+        "'{shown}' may be a date without hyphens; use --date-order ymd to read it as a date, or --time-unit to read it as a number"
     )]
     MayBeDate { shown: String },
-    #[error("'{shown}' is a number, not a {data_type}: --time-unit says what it counts")]
+    #[error("'{shown}' is a number, not a {data_type}; use --time-unit to set its unit")]
     NoUnit { shown: String, data_type: DataType },
-    #[error("'{shown}' has a time of day, which a DATE does not keep")]
+    #[error("'{shown}' has a time of day, which a DATE cannot store")]
     NotMidnight { shown: String },
-    #[error("a {data_type} does not hold {shown} exactly")]
+    #[error("a {data_type} cannot store {shown} exactly")]
     Inexact { shown: String, data_type: DataType },
-    #[error("a time of such a year is no {data_type}")]
+    #[error("a time with a year outside 1 to 9999 cannot be converted to {data_type}")]
     FarYear { data_type: DataType },
-    #[error("bytes that are no text are no {data_type}")]
+    #[error("bytes that are not valid UTF-8 cannot be converted to {data_type}")]
     NotText { data_type: DataType },
 }

@@ -1,8 +1,9 @@
-//! The rows of an input, one after the other, as parameters of an INSERT. A row that is none is refused, with its line;
-//! only an input that cannot be read any further, or in more than one way, is an error.
+//! Yields an input's rows as INSERT parameters.
 //!
-//! No row is given before the survey has seen it. A file is surveyed as a whole. A pipe is surveyed batch by batch, and
-//! further ahead for as long as a question is open.
+//! An invalid row is rejected together with its line number. Only an unreadable or ambiguous input is an error.
+//!
+//! Format inference sees every row before it is yielded. A file is scanned completely first. A pipe is scanned one
+//! batch ahead, or further while its format is still ambiguous.
 
 use kalam_link::{Field, Json};
 
@@ -13,37 +14,38 @@ use super::reader::{Input, Outline, Reader};
 use super::rejection::Refusal;
 use super::target_columns::Columns;
 
-/// With so many bytes a batch of a pipe is surveyed, however few rows it has.
+/// The maximum number of bytes in one inference step on a pipe, regardless of the row count.
 const STEP_BYTES_MAX: usize = 4 << 20;
 
-/// A row of the input.
+/// A converted or rejected row of the input.
 pub struct Row {
-    /// Where it begins in the file; for Parquet its number. From 1.
+    /// The 1-based line on which the row starts, or the row number for Parquet.
     pub line: u64,
-    /// None: the row is blank.
+    /// The row's parameters, or `None` if the row is blank.
     pub params: Result<Option<Params>, Refusal>,
-    /// As it stood there.
+    /// The row's original text.
     pub input: String,
 }
 
-/// One for each column that the source fills by then. None: the column's default.
+/// One parameter for each column filled so far. `None` selects the column's default.
 pub type Params = Vec<Option<Json>>;
 
-/// An opened input.
+/// An opened input that yields converted rows.
 pub struct Source {
     pub input: Input,
     pub outline: Outline,
     pub columns: Columns,
     pub notes: Notes,
     reader: Box<dyn Reader>,
-    /// How many rows of a pipe are surveyed at a time. None: all of the input is, or was.
+    /// Number of rows per inference step on a pipe, or `None` if the whole input is scanned in one pass or has been
+    /// scanned.
     step_rows: Option<usize>,
-    /// Rows that are surveyed and not given yet.
+    /// Number of rows that have been scanned but not yielded yet.
     ahead: usize,
 }
 
 impl Source {
-    /// Surveys as much as is needed for the first rows.
+    /// Opens the source, scanning as much of the input as the first rows need.
     pub fn open(
         input: Input,
         reader: Box<dyn Reader>,
@@ -65,7 +67,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Those that the rows so far fill, in the order of their parameters.
+    /// Returns the columns that the rows so far fill, in parameter order.
     pub fn fields(&self) -> Vec<Field> {
         self.columns.filled().cloned().collect()
     }
@@ -78,9 +80,8 @@ impl Source {
         let row = match (self.reader.next()?, self.ahead) {
             (None, 0) => return Ok(None),
             (Some(_), 0) => {
-                self.notes.warn(
-                    "the file has grown during the import: the rows that were added are left out",
-                );
+                self.notes
+                    .warn("the file grew during the import; the added rows are skipped");
                 return Ok(None);
             }
             (Some(row), 1..) if self.columns.knows(row.names) => row,
@@ -113,7 +114,7 @@ impl Source {
         self.columns.report(self.reader.names(), &mut self.notes)
     }
 
-    /// Until it is settled how the rows so far are written.
+    /// Scans ahead until the format of the rows so far is unambiguous.
     fn read_ahead(&mut self) -> Result<(), Error> {
         while self.survey_step()? {
             match self.columns.settle_so_far(&mut self.notes) {
@@ -126,7 +127,7 @@ impl Source {
         self.columns.settle_whole(&mut self.notes)
     }
 
-    /// False: the input has ended.
+    /// Scans one step of rows. Returns false at the end of the input.
     fn survey_step(&mut self) -> Result<bool, Error> {
         let (mut rows, mut bytes) = (0, 0);
         while self

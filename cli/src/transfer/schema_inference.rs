@@ -1,4 +1,4 @@
-//! `kalam import --create`: the columns of a new table, from all rows of the input.
+//! `kalam import --create`: infers the columns of a new table from all rows of the input.
 
 mod column_type;
 
@@ -20,15 +20,15 @@ use super::target_table::quoted;
 // The server's limit.
 const COLUMNS_MAX: usize = 1_000;
 
-/// A column of the input that gets one in the table.
+/// An input column that becomes a table column.
 struct NewColumn {
-    /// In the input.
+    /// The column's index in the input.
     place: usize,
     header: String,
     name: String,
 }
 
-/// The input, and the statement that makes `table` for it.
+/// Opens the input and returns it together with the CREATE statement for `table`.
 pub fn open(
     input: Input,
     table: &str,
@@ -91,7 +91,7 @@ pub fn open(
     ))
 }
 
-/// One for each column of the input.
+/// Scans the input and returns a type guess for each of its columns.
 fn guess_types(
     reader: &mut dyn Reader,
     input: &Input,
@@ -111,7 +111,7 @@ fn guess_types(
     Ok(guesses)
 }
 
-/// Those of `--columns`, else all that have a name or a value.
+/// Returns the columns of `--columns`, or else every column that has a name or a value.
 fn new_columns(
     headers: &[String],
     guesses: &[Guess],
@@ -152,7 +152,7 @@ fn new_columns(
     }
 }
 
-/// By its header, or by the name that it gets.
+/// Finds a column by its header or by its new name.
 fn find(columns: &[NewColumn], name: &str) -> Result<usize, Error> {
     let by_header = columns.iter().position(|column| column.header == name);
     let by_name = || columns.iter().position(|column| column.name == name);
@@ -169,7 +169,7 @@ fn find(columns: &[NewColumn], name: &str) -> Result<usize, Error> {
         })
 }
 
-/// A column has times if an option for times names it.
+/// Overrides the inferred type with a date or time type if `--time-unit` or `--date-order` names the column.
 fn with_options(found: DataType, name: &str, options: &ReadOptions) -> DataType {
     if is_time(found) {
         found

@@ -1,4 +1,5 @@
-//! What is known of an import after the program has ended, however it ended: a small file, replaced as a whole.
+//! The state file, which records an import's progress so that it can be resumed after any exit. It is small and is
+//! replaced atomically.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,18 +17,19 @@ use super::target_table::OnConflict;
 const VERSION: u32 = 1;
 const ID_BYTES: usize = 12;
 
-/// What makes an import the same one. Batches are cut by it, and their request ids stand for what they hold.
+/// The parameters that identify an import. They determine how the input is split into batches, and therefore what each
+/// request id stands for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Address of the server.
+    /// The server's URL.
     pub server: String,
     pub user: String,
     pub table: String,
     pub columns: Vec<String>,
     pub format: Format,
     pub csv: CsvOptions,
-    /// None: a shell without these options began the import. It sent the numbers of times as numbers, and a batch that is
-    /// sent again has to be the same.
+    /// The reading options, or `None` if an older version without them started the import. That version sent numeric
+    /// times as numbers, and a resent batch must be identical.
     #[serde(default)]
     pub reading: Option<ReadOptions>,
     pub batch_rows: usize,
@@ -35,29 +37,30 @@ pub struct Plan {
     pub input: Input,
 }
 
-/// The file as it was when the import began.
+/// The size and modification time of the input file when the import started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Input {
     pub bytes: u64,
     pub modified_ms: u64,
 }
 
+/// The contents of a state file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct State {
     version: u32,
     pub import_id: String,
     pub plan: Plan,
-    /// Batches 0 to this one, exclusive, are dealt with.
+    /// Number of leading batches that are done.
     pub batches: u64,
     pub rows: u64,
     pub refused: u64,
     pub skipped: u64,
     pub last_line: u64,
-    /// Length of the file of refused rows at this point.
+    /// The length of the `--rejects` file at this point.
     pub rejects_bytes: u64,
-    /// Later batches, and parts of such, that were refused as a whole and are sent in halves.
+    /// Ids of unfinished batches and batch parts that were rejected and are being sent in halves.
     pub halved: BTreeSet<String>,
-    /// The server no longer knows the request ids of batches that may have been written.
+    /// Whether the server has expired the request ids of batches that may have been written.
     #[serde(default)]
     pub ids_forgotten: bool,
     pub saved_ms: u64,
@@ -84,7 +87,7 @@ impl State {
         })
     }
 
-    /// None: there is no such file.
+    /// Reads a state file. Returns `None` if it does not exist.
     pub fn load(path: &Path) -> Result<Option<Self>, Error> {
         let bytes = match fs::read(path) {
             Ok(bytes) => bytes,
@@ -120,7 +123,7 @@ impl State {
         })
     }
 
-    /// Whether it belongs to `plan`, and in what it differs if not.
+    /// Checks that the state belongs to `plan`, and names the first difference if it does not.
     pub fn check(&self, plan: &Plan, path: &Path) -> Result<(), Error> {
         let mine = &self.plan;
         let differs = |what, before: String| {
@@ -148,7 +151,7 @@ impl State {
         if mine.input != plan.input {
             return differs(
                 "input",
-                format!("{} bytes, and not changed since", mine.input.bytes),
+                format!("{} bytes, and the file has changed since", mine.input.bytes),
             );
         }
         if mine != plan {
@@ -160,7 +163,7 @@ impl State {
 }
 
 impl Input {
-    /// None: not a file that stays.
+    /// Returns the fingerprint of an input, or `None` if it is not a regular file.
     pub fn of(place: &Place) -> Result<Option<Self>, Error> {
         let Place::File(path) = place else {
             return Ok(None);
@@ -176,7 +179,7 @@ impl Input {
     }
 }
 
-/// Where the state of an import of `input` is kept when nobody says where.
+/// Returns the default path of the state file for `input`.
 pub fn path_beside(input: &Path) -> PathBuf {
     let mut name = input.as_os_str().to_owned();
     name.push(".import-state");

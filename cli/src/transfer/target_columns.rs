@@ -1,4 +1,5 @@
-//! The columns that an import fills: each cell of a row is taken to the survey of its column, and later to its converter.
+//! The table columns that an import fills. Each value goes first to its column's format inference, and later to its
+//! converter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +17,20 @@ use super::reader::{Cells, Input, RawRow};
 use super::rejection::Refusal;
 use super::row_source::Params;
 
+/// The per-column state of an import.
 pub struct Columns {
     input: Input,
     mapping: Mapping,
-    /// One for each field of the mapping.
+    /// The format inference for each field of the mapping.
     surveys: Vec<Survey>,
-    /// One for each field of the mapping.
+    /// The converter for each field of the mapping.
     pub converters: Vec<Converter>,
-    /// How many columns the header or the first object fills. A row that lacks one of them has NULL there, and in the
-    /// others the default.
+    /// Number of columns that the header or the first object fills. A missing value is NULL in these columns, and the
+    /// column's default in the others.
     pub leading: usize,
-    /// Also those that the table could hold.
+    /// Whether blank rows are skipped even if the table could store them.
     pub skips_blank_rows: bool,
-    /// Places of the input that have no name, and are known to have values.
+    /// Indexes of unnamed input columns that are known to have values.
     unnamed: BTreeSet<usize>,
 }
 
@@ -64,7 +66,7 @@ impl Columns {
         })
     }
 
-    /// In the order of a row's parameters.
+    /// Returns the filled columns in parameter order.
     pub fn filled(&self) -> impl ExactSizeIterator<Item = &Field> {
         self.mapping
             .filled
@@ -72,12 +74,12 @@ impl Columns {
             .map(|target| &self.mapping.fields[*target])
     }
 
-    /// Whether the survey has seen all these names of the input.
+    /// Returns whether format inference has seen all of these input columns.
     pub fn knows(&self, names: &[String]) -> bool {
         names.len() == self.mapping.targets.len()
     }
 
-    /// Whether the input has such types that there is nothing to survey.
+    /// Returns whether the input's own types make format inference unnecessary.
     pub fn have_types(&self, types: &BTreeMap<usize, DataType>) -> bool {
         let kind = |data_type| (convert::is_number(data_type), convert::is_time(data_type));
         let suits = |(place, own): (&usize, &DataType)| {
@@ -103,13 +105,14 @@ impl Columns {
             {
                 let (number, shown, line) = (place + 1, convert::shown(&cell), row.line);
                 notes.warn(format_args!(
-                    "left out, since it has no name: column {number} ('{shown}' in line {line})"
+                    "skipped because it has no name: column {number} ('{shown}' on line {line})"
                 ));
             }
         }
     }
 
-    /// The keys of an object have no order: state files list them sorted.
+    /// Takes the leading columns from the first row. An object's keys are sorted, because they have no inherent order
+    /// and state files list them sorted.
     fn lead_with_first_row(&mut self, row: &RawRow<'_>) {
         let Mapping {
             filled, targets, ..
@@ -121,12 +124,12 @@ impl Columns {
         self.leading = filled.len();
     }
 
-    /// Decides how each column is written, while more rows may come.
+    /// Decides each column's format while more rows may follow.
     pub fn settle_so_far(&mut self, notes: &mut Notes) -> Result<(), Error> {
         self.settle(None, notes)
     }
 
-    /// The same after the last row.
+    /// Decides each column's format after the last row.
     pub fn settle_whole(&mut self, notes: &mut Notes) -> Result<(), Error> {
         self.settle(Some(Whole::of(self.surveys.iter())), notes)
     }
@@ -142,7 +145,7 @@ impl Columns {
         Ok(())
     }
 
-    /// Names what is left out, unless the user has chosen.
+    /// Warns about skipped input columns, unless the user selected the columns.
     pub fn report(&self, names: &[String], notes: &mut Notes) -> Result<(), Error> {
         match self.input.columns.is_empty() {
             true => self.mapping.report(names, notes),
@@ -150,7 +153,7 @@ impl Columns {
         }
     }
 
-    /// None: the row is blank.
+    /// Converts a row to parameters. Returns `None` for a blank row that is skipped.
     pub fn params(
         &mut self,
         cells: Cells<'_>,
@@ -175,7 +178,8 @@ impl Columns {
         Ok(Some(params))
     }
 
-    /// A blank row that the table can hold may well be one that was exported.
+    /// Returns whether a blank row is skipped. If the table can store it, it is kept, because it may be an exported row
+    /// of NULLs.
     fn passes_over(&self, blank: &Params, notes: &mut Notes) -> bool {
         let is_null = |param: &Option<Json>| *param == Some(Json::Null);
         let needs_value = |field: &Field| field.flags.iter().any(|flag| *flag != FieldFlag::Unique);
@@ -183,7 +187,7 @@ impl Columns {
         let passes = self.skips_blank_rows
             || pairs.any(|(field, param)| needs_value(field) && is_null(param));
         if !passes && blank.len() > 1 {
-            notes.note("rows without any value are stored, since the table allows them");
+            notes.note("rows without any value are stored, because the table allows them");
         }
         passes
     }
@@ -205,7 +209,7 @@ impl Columns {
             let value = converter.parameter(cell);
             for remark in &converter.remarks[remarked..] {
                 notes.warn(format_args!(
-                    "{}: {} (first in line {line})",
+                    "{}: {} (first on line {line})",
                     column(),
                     remark.text()
                 ));
@@ -236,7 +240,7 @@ impl Columns {
     }
 }
 
-/// An option that names a column must mean something for it.
+/// Checks that every column named in an option exists and has a type that the option applies to.
 fn check_named<T: convert::Convention>(
     given: &[ForColumn<T>],
     fields: &[Field],

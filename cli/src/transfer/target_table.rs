@@ -1,4 +1,4 @@
-//! The table that rows go into, and the statement that puts them there.
+//! The table that an import writes to, and the INSERT statement for it.
 
 use std::fmt::Write as _;
 
@@ -8,19 +8,19 @@ use kalam_link::{Client, Field};
 use super::error::Error;
 use super::row_source::Params;
 
-/// A table as its server describes it.
+/// The target table, as described by the server.
 #[derive(Clone, Debug)]
 pub struct Table {
-    /// As it stands in SQL.
+    /// The table's name as written in SQL.
     pub name: String,
-    /// Address of the server.
+    /// The server's URL.
     pub server: String,
-    /// Whose rows it takes, where each user has their own.
+    /// The user who owns the imported rows, in a user table.
     pub user: String,
     pub columns: Vec<Field>,
 }
 
-/// What to do with a row whose key is there.
+/// The action for a row whose primary key already exists.
 #[derive(
     clap::ValueEnum,
     Clone,
@@ -34,17 +34,17 @@ pub struct Table {
 )]
 #[serde(rename_all = "lowercase")]
 pub enum OnConflict {
-    /// Refuse the row
+    /// Reject the row
     #[default]
     Error,
-    /// Keep the one that is there
+    /// Keep the existing row
     Nothing,
-    /// Overwrite it
+    /// Overwrite the existing row
     Update,
 }
 
 impl Table {
-    /// `name` is one that [`table_name`] has given.
+    /// Loads the table's columns. `name` must come from [`table_name`].
     pub async fn load(client: &Client, name: String) -> Result<Self, Error> {
         let answer = client
             .query(format!("SELECT * FROM {name} LIMIT 0"), &[])
@@ -61,7 +61,7 @@ impl Table {
         })
     }
 
-    /// The columns of these names, else all, in the order given.
+    /// Returns the named columns in the given order.
     pub fn choose(&self, names: &[String]) -> Result<Vec<Field>, Error> {
         let mut chosen: Vec<Field> = Vec::with_capacity(names.len());
         for name in names {
@@ -77,7 +77,7 @@ impl Table {
         Ok(chosen)
     }
 
-    /// Exactly this name, else the same one in another case.
+    /// Finds a column by its exact name, or else case-insensitively.
     pub fn column(&self, name: &str) -> Option<&Field> {
         let exact = self.columns.iter().find(|field| field.name == name);
         let folded = || {
@@ -92,7 +92,7 @@ impl Table {
         self.columns.iter().filter(is_key)
     }
 
-    /// What follows the VALUES.
+    /// Returns the ON CONFLICT clause that follows the VALUES.
     pub fn conflict_clause(
         &self,
         columns: &[Field],
@@ -119,7 +119,7 @@ impl Table {
         Ok(format!(" ON CONFLICT ({}) DO {action}", key.join(", ")))
     }
 
-    /// One statement that inserts `rows` into `columns`.
+    /// Builds one statement that inserts `rows` into `columns`.
     pub fn insert<'a>(
         &self,
         columns: &[Field],
@@ -147,8 +147,8 @@ impl Table {
     }
 }
 
-/// Checks that `name` is one or two identifiers, so that nothing else comes into a statement with it. One alone gets
-/// `namespace` before it.
+/// Checks that `name` is one or two identifiers, which prevents SQL injection. An unqualified name is prefixed with
+/// `namespace`.
 pub fn table_name(namespace: Option<&str>, name: &str) -> Result<String, Error> {
     let bad = || Error::TableName {
         name: name.to_owned(),
@@ -171,7 +171,7 @@ pub fn table_name(namespace: Option<&str>, name: &str) -> Result<String, Error> 
     }
 }
 
-/// Length of the identifier at the beginning.
+/// Returns the length of the identifier at the start of `text`.
 fn identifier(text: &str) -> Option<usize> {
     if let Some(inner) = text.strip_prefix('"') {
         return inner.find('"').filter(|end| *end > 0).map(|end| end + 2);

@@ -1,4 +1,4 @@
-//! Values between Arrow, the texts of CSV and the cells of the protocol.
+//! Converts values between Arrow, CSV text and the protocol's JSON.
 
 use std::sync::Arc;
 
@@ -21,19 +21,21 @@ use super::convert::is_mistakable;
 use super::error::Error;
 
 const TYPE_METADATA: &str = "kalam:type";
-/// A decimal type with more than 38 digits keeps so many after the point, which leaves 20 before it.
+/// The scale kept for a decimal type with more than 38 digits, which leaves 20 digits before the point.
 const WIDE_DECIMAL_SCALE_MAX: u8 = 18;
 
-/// A column of an Arrow schema and the column type of its values.
+/// An Arrow field with the KalamDB type of its values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Column {
     pub name: String,
     pub data_type: DataType,
 }
 
+/// Returns the columns of an Arrow schema.
+///
 /// # Errors
 ///
-/// [`Error::NoForm`] for what no column holds: lists, structs, intervals.
+/// Fails for types that no column can hold, such as lists, structs and intervals.
 pub fn columns(schema: &Schema) -> Result<Vec<Column>, Error> {
     let known = |field: &Arc<ArrowField>| {
         column(field).ok_or_else(|| Error::NoForm {
@@ -44,7 +46,7 @@ pub fn columns(schema: &Schema) -> Result<Vec<Column>, Error> {
     schema.fields().iter().map(known).collect()
 }
 
-/// None for what no column holds.
+/// Returns the column for an Arrow field, or `None` if no column type can hold it.
 pub fn column(field: &ArrowField) -> Option<Column> {
     Some(Column {
         name: field.name().clone(),
@@ -52,7 +54,7 @@ pub fn column(field: &ArrowField) -> Option<Column> {
     })
 }
 
-/// What the metadata says, if it suits the Arrow type, else the nearest type.
+/// Returns the type from the field's metadata if it matches the Arrow type, or else the closest type.
 fn data_type_of(field: &ArrowField) -> Option<DataType> {
     let kept = field.metadata().get(TYPE_METADATA);
     let kept = kept.and_then(|json| serde_json::from_str::<DataType>(json).ok());
@@ -138,10 +140,10 @@ fn nearest_type(arrow: &ArrowType) -> Option<DataType> {
     })
 }
 
-/// An array in the Arrow type that [`value_at`] reads.
+/// An array cast to the Arrow type that [`value_at`] reads.
 pub struct Plain {
     pub values: ArrayRef,
-    /// Which of them that type does not hold. None: it holds them all.
+    /// Marks the values that the cast altered, or `None` if it was lossless.
     pub lost: Option<BooleanArray>,
 }
 
@@ -158,7 +160,7 @@ impl Plain {
             return Ok(Self { values, lost: None });
         }
         let convert = || {
-            // What cannot be converted becomes NULL; what is finer than the other type is cut.
+            // The cast turns unconvertible values into NULL and truncates extra precision.
             let values = cast(array, &wanted)?;
             let lost = if is_finer(array.data_type()) {
                 distinct(&cast(&values, array.data_type())?, array)?
@@ -171,7 +173,7 @@ impl Plain {
         convert().map_err(Error::Decode)
     }
 
-    /// An embedding holds neither a list of another length nor one with a NULL element.
+    /// Casts lists to embeddings. A list of another length or with a NULL element counts as lost.
     fn of_lists(array: &ArrayRef, wanted: &ArrowType) -> Result<Self, ArrowError> {
         let values = cast(array, wanted)?;
         let lists = values.as_fixed_size_list();
@@ -187,7 +189,7 @@ impl Plain {
     }
 }
 
-/// Than the times or decimals of any column.
+/// Returns whether an Arrow type is more precise than every date, time or decimal column type.
 fn is_finer(arrow: &ArrowType) -> bool {
     matches!(
         arrow,
@@ -198,7 +200,7 @@ fn is_finer(arrow: &ArrowType) -> bool {
     )
 }
 
-/// The columns of a batch in the Arrow types that [`value_at`] reads. Nothing is rounded or cut on the way.
+/// Casts a batch's columns to the Arrow types that [`value_at`] reads. Fails if a value would be rounded or truncated.
 pub fn plain_arrays(batch: &RecordBatch, columns: &[Column]) -> Result<Vec<ArrayRef>, Error> {
     let plain = |(array, column): (&ArrayRef, &Column)| {
         let plain = Plain::of(array, column.data_type)?;
@@ -213,7 +215,7 @@ pub fn plain_arrays(batch: &RecordBatch, columns: &[Column]) -> Result<Vec<Array
     batch.columns().iter().zip(columns).map(plain).collect()
 }
 
-/// One cell of a plain array.
+/// Returns one value of a normalized array.
 pub fn value_at(array: &dyn Array, data_type: DataType, row: usize) -> Value {
     if array.is_null(row) {
         return Value::Null;
@@ -227,7 +229,7 @@ pub fn value_at(array: &dyn Array, data_type: DataType, row: usize) -> Value {
         DataType::Double => Value::Double(array.as_primitive::<Float64Type>().value(row)),
         DataType::Decimal { scale, .. } => {
             let unscaled = array.as_primitive::<Decimal128Type>().value(row);
-            // A foreign file may hold more digits than its type has; the server then says so.
+            // A file from another tool may have more digits than its type allows. The server then reports the error.
             let too_long = || Value::Text(format!("{unscaled}e-{scale}"));
             Decimal::new(unscaled, scale).map_or_else(too_long, Value::Decimal)
         }
@@ -256,14 +258,14 @@ pub fn value_at(array: &dyn Array, data_type: DataType, row: usize) -> Value {
     }
 }
 
-/// The cell of the protocol.
+/// Returns a value in the protocol's JSON form.
 pub fn json_of(value: &Value) -> Json {
     let mut bytes = Vec::new();
     append_cell(value, &mut bytes);
     serde_json::from_slice(&bytes).expect("a cell is JSON")
 }
 
-/// The same as a parameter, in fewer bytes.
+/// Returns a value as a statement parameter. Unlike [`json_of`], it encodes bytes compactly as base64.
 pub fn parameter_of(value: &Value) -> Json {
     match value {
         Value::Bytes(bytes) => {
@@ -273,7 +275,7 @@ pub fn parameter_of(value: &Value) -> Json {
     }
 }
 
-/// Whether it is a time whose number an import would take for something else.
+/// Returns whether a value is a date or time whose number an import would misread.
 pub fn has_mistakable_number(value: &Value) -> bool {
     match value {
         Value::Timestamp(micros) | Value::DateTime(micros) => {
@@ -285,7 +287,7 @@ pub fn has_mistakable_number(value: &Value) -> bool {
     }
 }
 
-/// A time in ISO 8601, within the years that this has.
+/// Formats a date or time as ISO 8601. Returns `None` outside the years 1 to 9999.
 pub fn time_text(value: &Value) -> Option<String> {
     match value {
         Value::Timestamp(micros) => date_time(*micros),
@@ -296,13 +298,14 @@ pub fn time_text(value: &Value) -> Option<String> {
     }
 }
 
-/// How a value stands in CSV; `None` is NULL. Times are ISO 8601 within the years that it has, else their number.
+/// Formats a value for CSV, with `None` for NULL. Dates and times use ISO 8601, or their number outside the years 1 to
+/// 9999.
 pub fn text_of(value: &Value) -> Option<String> {
     Some(match value {
         Value::Null => return None,
         Value::Text(text) | Value::Json(text) => text.clone(),
         Value::Bytes(bytes) => base64::engine::general_purpose::STANDARD.encode(bytes),
-        // With a sign, which tells it from a date without hyphens.
+        // The sign distinguishes the number from a compact date such as `20240131`.
         Value::Date(days) => time_text(value).unwrap_or_else(|| format!("{days:+}")),
         Value::Timestamp(micros) | Value::DateTime(micros) | Value::Time(micros) => {
             time_text(value).unwrap_or_else(|| match has_mistakable_number(value) {

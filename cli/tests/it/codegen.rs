@@ -1,4 +1,4 @@
-//! `kalam gen ts` from the schema of a server.
+//! Tests `kalam gen ts` against a real server's schema.
 
 use crate::transfer_harness::Node;
 
@@ -47,7 +47,7 @@ async fn the_same_tables_give_the_same_bytes() {
     let none = node.run(&["gen", "ts", "--namespace", "none"]);
     assert_eq!(none.code, Some(1));
     assert!(
-        none.stderr.contains("no table in namespace `none`"),
+        none.stderr.contains("namespace `none` has no tables"),
         "{none:?}"
     );
 }

@@ -1,10 +1,10 @@
-//! The tours of the documents as dialogues: what they type is typed, what they show must come.
+//! Replays the terminal sessions in the documentation and checks their output.
 //!
-//! A block `console` is the first terminal, `console second` another one. Lines with a prompt are typed, and so are those
-//! that go on after one (`… `); `$ ` begins a command of the system's shell, and `^C` is that key. Every other line must be
-//! on the screen, where a time of day may be any.
+//! A `console` block is the first terminal, and a `console second` block is another one. Lines with a prompt or a
+//! continuation prompt (`… `) are typed. `$ ` starts a shell command, and `^C` presses Ctrl-C. Every other line must
+//! appear on the screen, with any time of day.
 //!
-//! Blocks `bash` are one script, in which a block `sql` is sent as the page says: with its function `sql`.
+//! The `bash` blocks of a page form one script. A `sql` block is sent with the page's own `sql` function.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -15,13 +15,14 @@ use crate::test_server::Server;
 
 const PROMPT: &str = "root@127.0.0.1:8080";
 const CONTINUED: &str = "… ";
-// Wide and high enough that nothing is cut off or scrolled away.
+// Large enough that no output is truncated or scrolled away.
 const ROWS: u16 = 200;
 const COLUMNS: u16 = 160;
 
+/// One terminal of a replayed session.
 struct Screen {
     terminal: Terminal,
-    /// How often each line was to be seen so far.
+    /// How many times each line has been expected so far.
     seen: HashMap<String, usize>,
 }
 
@@ -37,7 +38,7 @@ impl Screen {
         screen
     }
 
-    /// The last line that is not empty is a prompt to type after.
+    /// Waits until the last non-empty line is a prompt.
     fn wait_for_prompt(&self) {
         self.terminal.wait("a prompt", |contents| {
             let last = contents.trim_end().lines().last().unwrap_or_default();
@@ -66,7 +67,7 @@ impl Screen {
     }
 }
 
-/// `12:00:01.250  insert …` without its beginning; other lines as they are. Spaces at the end are no matter.
+/// Strips trailing spaces and a leading time of day, as in `12:00:01.250  insert …`.
 fn without_time(line: &str) -> &str {
     let line = line.trim_end();
     let is_time = |text: &str| {
@@ -80,7 +81,7 @@ fn without_time(line: &str) -> &str {
     }
 }
 
-/// What a command of the system's shell prints, with `kalam` at hand.
+/// Runs a shell command with `kalam` on the PATH and returns its output.
 fn shell(server: &Server, line: &str) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_kalam"));
     let path = std::env::var("PATH").unwrap_or_default();
@@ -101,7 +102,7 @@ fn read(document: &str) -> String {
     std::fs::read_to_string(top.join(document)).unwrap()
 }
 
-/// Plays the dialogue, and gives the server as it is then.
+/// Replays a page's session and returns the server in its final state.
 fn play(document: &str) -> Server {
     let text = read(document);
     let server = Server::start();
@@ -146,7 +147,7 @@ fn play(document: &str) -> Server {
     server
 }
 
-/// What a page has typed into the system's shell, without `make`: the server runs.
+/// Joins a page's shell commands into a script. `make` commands are omitted, because the server is already running.
 fn script(text: &str, url: &str) -> String {
     let mut script = String::new();
     let mut block = None;
@@ -168,7 +169,7 @@ fn script(text: &str, url: &str) -> String {
     script.replace("http://127.0.0.1:8080", url)
 }
 
-/// Runs the commands of a page. Everything that they print is an answer of the server, and none is an error.
+/// Runs a page's shell commands and checks that they print only successful server responses.
 fn follow(document: &str, server: &Server) {
     let mut command = Command::new("bash");
     server.set_up(&mut command);

@@ -1,4 +1,4 @@
-//! `kalam doctor` beside a server that is well, and without one.
+//! Tests `kalam doctor` with a healthy server and without a server.
 
 use kalam_link::Json;
 
@@ -41,7 +41,7 @@ async fn a_server_that_is_well_gets_no_failed_check() {
     let ran = node.run(&["doctor"]).ok();
     assert!(
         ran.stdout
-            .contains("warn  root: its first password is kept in "),
+            .contains("warn  root: the initial password is still stored in "),
         "{ran:?}"
     );
     assert!(

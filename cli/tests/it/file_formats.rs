@@ -1,4 +1,4 @@
-//! Files as people and other programs save them: the right rows, or a message that names the remedy.
+//! Imports files as people and other tools save them. Each must produce the right rows or an error that names the fix.
 
 mod create_table;
 mod delimited;
@@ -25,11 +25,11 @@ struct Table {
     node: Node,
 }
 
-/// What an import said, and the table after it.
+/// The output of an import, and the table's contents afterwards.
 #[derive(Debug)]
 struct Outcome {
     ran: Ran,
-    /// As CSV without a header.
+    /// The rows as CSV without a header.
     rows: String,
 }
 
@@ -52,7 +52,7 @@ impl Table {
         self.node.run(&["-c", sql]).ok();
     }
 
-    /// `arguments` are the name of the file and the options. `-` is standard input.
+    /// Imports `content`. `arguments` holds the file name, or `-` for standard input, followed by the options.
     fn import(&self, arguments: &str, content: impl AsRef<[u8]>) -> Outcome {
         let arguments: Vec<&str> = arguments.split(' ').collect();
         self.sql(match arguments.contains(&"--create") {

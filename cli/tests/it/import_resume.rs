@@ -1,4 +1,4 @@
-//! An import that ends in the middle: it says what is in, and goes on without losing or doubling a row.
+//! Tests interrupted imports: they report their progress and resume without losing or duplicating rows.
 
 use std::fmt::Write as _;
 use std::process::{Child, Stdio};
@@ -14,13 +14,14 @@ const PARQUET: &str = "in.parquet";
 const TABLE: &str =
     "CREATE NAMESPACE io; CREATE SHARED TABLE io.t (id BIGINT PRIMARY KEY, n INT, body TEXT)";
 
-/// 20,000, or what KALAM_TRANSFER_ROWS says: `KALAM_TRANSFER_ROWS=1000000 cargo nextest run -E 'test(resume::)'`.
+/// Returns the number of rows: 20,000 by default. Override it as in `KALAM_TRANSFER_ROWS=1000000 cargo nextest run -E
+/// 'test(resume::)'`.
 fn row_count() -> usize {
     let wanted = std::env::var("KALAM_TRANSFER_ROWS");
     wanted.map_or(20_000, |text| text.parse().expect("a number of rows"))
 }
 
-/// All rows as CSV.
+/// Returns all rows as CSV.
 fn text() -> String {
     let mut text = "id,n,body\n".to_owned();
     for id in 0..row_count() {
@@ -29,7 +30,7 @@ fn text() -> String {
     text
 }
 
-/// A node with an empty table, and the rows in a file beside it.
+/// Starts a server with an empty table, and writes the rows to `file`.
 async fn with_file(file: &str) -> Node {
     let node = Node::start();
     node.rows(TABLE).await;
@@ -83,7 +84,7 @@ fn batch_rows() -> String {
     (row_count() / 1000).max(1).to_string()
 }
 
-/// An import that has written some batches and has many to go.
+/// Starts an import and waits until it has written some batches, with many still to go.
 fn in_the_middle(node: &Node, file: &str) -> Child {
     let batch = batch_rows();
     let import = ["import", file, "--into", "io.t", "--batch-rows", &batch];
@@ -123,7 +124,7 @@ async fn kill_and_resume(file: &str) {
     let again = node.run(&["import", file, "--into", "io.t"]);
     assert_eq!(again.code, Some(1));
     assert!(
-        again.stderr.contains("was broken off") && again.stderr.contains("--resume"),
+        again.stderr.contains("was interrupted") && again.stderr.contains("--resume"),
         "{again:?}"
     );
     let import = ["import", file, "--into", "io.t", "--resume"];
@@ -151,7 +152,7 @@ async fn interrupt_and_resume(file: &str) {
     let node = with_file(file).await;
     let child = in_the_middle(&node, file);
     let id = libc::pid_t::try_from(child.id()).unwrap();
-    // SAFETY: a signal to a child that has not been waited for.
+    // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     assert_eq!(unsafe { libc::kill(id, libc::SIGINT) }, 0);
     let ran = Ran::from(child.wait_with_output().unwrap());
     assert_eq!(ran.code, Some(130), "{ran:?}");
@@ -159,13 +160,13 @@ async fn interrupt_and_resume(file: &str) {
     let said = format!("interrupted: imported {rows} rows into io.t in ");
     assert!(ran.stderr.starts_with(&said), "{ran:?}");
     let header = u64::from(file == CSV);
-    let line = format!("up to line {} is dealt with", rows + header);
+    let line = format!("up to line {} was processed", rows + header);
     assert!(ran.stderr.contains(&line), "{ran:?}");
     let found = node.rows("SELECT count(*) FROM io.t").await;
     assert_eq!(
         found[0][0],
         json!(rows.to_string()),
-        "what it says is what is in"
+        "the reported count matches the table"
     );
     resume(&node, file, &[]).ok();
     assert_all_there(&node).await;
@@ -189,7 +190,7 @@ async fn a_second_interrupt_waits_for_no_answer() {
     let begun = Instant::now();
     while child.try_wait().unwrap().is_none() {
         assert!(begun.elapsed() < PATIENCE, "it still waits");
-        // SAFETY: a signal to a child that has not been waited for.
+        // SAFETY: the call only sends a signal, and the child has not been reaped yet.
         unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -207,7 +208,7 @@ async fn an_import_goes_on_only_where_it_began_and_for_the_same_user() {
     elsewhere.rows(TABLE).await;
     let ran = resume(&node, CSV, &["--url", elsewhere.client.address()]);
     assert!(
-        ran.stderr.contains("had another server: it was http"),
+        ran.stderr.contains("had a different server: it was http"),
         "{ran:?}"
     );
     node.rows("CREATE USER 'ann' WITH PASSWORD 'correct horse' ROLE dba")
@@ -218,7 +219,7 @@ async fn an_import_goes_on_only_where_it_began_and_for_the_same_user() {
         &["--user", "ann", "--password", "correct horse"],
     );
     assert!(
-        ran.stderr.contains("had another user: it was root"),
+        ran.stderr.contains("had a different user: it was root"),
         "{ran:?}"
     );
     resume(&node, CSV, &[]).ok();

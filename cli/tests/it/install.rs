@@ -1,5 +1,5 @@
-//! `install.sh` against a folder that is served as the release page. The archives are those of `packaging/archive.sh`;
-//! the programs in them only say which release and platform they are of.
+//! Tests `install.sh` against a directory that is served as the release page. The archives come from
+//! `packaging/archive.sh`, and the binaries in them are stubs that print their release and platform.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -29,6 +29,7 @@ fn write_program(path: &Path, text: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
+/// A local HTTP server that stands in for the release page.
 struct ReleasePage {
     folder: TempDir,
     url: String,
@@ -89,7 +90,7 @@ impl ReleasePage {
         assert!(sums.current_dir(release).status().unwrap().success());
     }
 
-    /// What the script says on a machine of which `uname -s -m` says `machine`.
+    /// Runs the script as if `uname -s -m` printed `machine`, and returns its output.
     fn install(&self, machine: &str, version: &str) -> Result<String, String> {
         let (system, processor) = machine.split_once(' ').unwrap();
         let uname = format!("[ $1 = -s ] && echo {system} || echo {processor}");
@@ -114,7 +115,7 @@ impl ReleasePage {
         }
     }
 
-    /// Both programs are there and say this, and nothing else is.
+    /// Asserts that exactly the platform's binaries are installed and that each prints the given text.
     fn check_installed(&self, said: &str) {
         let folder = self.path("my home/.local/bin");
         let mut binaries = vec!["kalam", "kalamdb-server"];

@@ -1,5 +1,5 @@
-//! The program as its users see it: beside a real server, in scripts and in a terminal.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+//! End-to-end tests of `kalam` against a real server, in scripts and in a terminal.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod codegen;
 mod doc_examples;

@@ -1,11 +1,11 @@
-//! What the program says: its help, its commands, its errors. Numbers are masked, since most of them are never the same.
+//! Snapshots of the CLI's help, command output and errors. Numbers are masked, because most differ between runs.
 
 use std::path::Path;
 
 use crate::pseudo_terminal::Terminal;
 use crate::test_server::Server;
 
-/// Each run of digits as one `#`, and the test's folder as `FOLDER`.
+/// Replaces each run of digits with `#`, and the test's directory with `FOLDER`.
 fn masked(text: &str, folder: &Path) -> String {
     let text = text.replace(&*folder.to_string_lossy(), "FOLDER");
     let mut out = String::new();
@@ -19,7 +19,7 @@ fn masked(text: &str, folder: &Path) -> String {
     out
 }
 
-/// What the program writes for each of these, errors and all.
+/// Runs `kalam` with each argument list and returns a transcript, including errors.
 fn said(server: &Server, runs: &[&[&str]]) -> String {
     let mut all = String::new();
     for args in runs {
@@ -144,7 +144,7 @@ SELECT 'never';
     );
     let path = server.path("commands.sql");
     let mut all = String::new();
-    // One line at a time, so that each stands beside what it prints.
+    // Run one line at a time, so that each command appears next to its output.
     std::fs::write(&path, &script).unwrap();
     let output = server.run(
         &[
@@ -261,7 +261,7 @@ fn every_class_of_error() {
 fn colours_are_for_terminals_unless_somebody_says_otherwise() {
     let server = Server::start();
     let check = |args: &[&str], variable: &str, expected: bool| {
-        // One error of the shell, and one before there is any.
+        // One error from a running session, and one from before a session exists.
         for last in [["-c", "SELEKT"], ["--instance", "nowhere"]] {
             let mut command = server.kalam();
             command.args(args).args(last).env("NO_COLOR", variable);

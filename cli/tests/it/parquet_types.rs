@@ -1,4 +1,4 @@
-//! Parquet files of other programs, whose columns have other types than those of the table.
+//! Imports Parquet files from other tools, whose column types differ from the table's.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -48,12 +48,12 @@ async fn values_take_the_type_of_the_tables_column_or_their_row_is_refused() {
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert!(
         ran.stderr
-            .contains("line 2: `n` has a value that no column keeps"),
+            .contains("line 2: `n` has a value that cannot be stored without loss"),
         "{ran:?}"
     );
     assert!(ran.stderr.contains("line 3: `body`: "), "{ran:?}");
     assert!(
-        ran.stderr.contains("imported 1 row into io.t, 2 refused"),
+        ran.stderr.contains("imported 1 row into io.t, 2 rejected"),
         "{ran:?}"
     );
     let found = node.rows("SELECT * FROM io.t").await;
@@ -90,10 +90,10 @@ async fn a_row_whose_number_would_be_rounded_is_refused() {
     let ran = node.run(&["import", "in.parquet", "--into", "io.t"]);
     assert_eq!(ran.code, Some(1), "{ran:?}");
     for said in [
-        "line 2: `d`: a DOUBLE does not hold 9007199254740993 exactly",
-        "line 3: `f`: a FLOAT does not hold 16777217 exactly",
+        "line 2: `d`: a DOUBLE cannot store 9007199254740993 exactly",
+        "line 3: `f`: a FLOAT cannot store 16777217 exactly",
         "line 4: ",
-        "imported 1 row into io.t, 3 refused",
+        "imported 1 row into io.t, 3 rejected",
     ] {
         assert!(ran.stderr.contains(said), "{ran:?}");
     }
@@ -117,7 +117,7 @@ async fn times_of_pandas_go_into_dates_and_timestamps() {
     let ran = node.run(&["import", "in.parquet", "--into", "t"]).ok();
     for said in [
         "`extra`",
-        "at: digits below the microsecond are cut",
+        "at: digits below the microsecond are truncated",
         "seen: milliseconds",
     ] {
         assert!(ran.stderr.contains(said), "{ran:?}");

@@ -1,4 +1,4 @@
-//! A terminal: a pseudoterminal pair whose other side is read into a screen.
+//! Runs a command in a pseudoterminal and emulates its screen.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -8,16 +8,17 @@ use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
 
-/// A program in a terminal; killed when dropped.
+/// A process in a pseudoterminal, which is killed on drop.
 pub struct Terminal {
     child: Child,
     master: File,
     screen: Arc<(Mutex<Screen>, Condvar)>,
 }
 
+/// The emulated screen.
 struct Screen {
     parser: vt100::Parser,
-    /// Nobody has the terminal open any more.
+    /// Whether the process has closed the terminal.
     ended: bool,
 }
 
@@ -33,8 +34,8 @@ impl Terminal {
             .stdin(stdio())
             .stdout(stdio())
             .stderr(stdio());
-        // SAFETY: all calls may be made between fork and exec: they make the terminal that of a new session, in which
-        // Ctrl-C ends programs, also if whoever started the tests ignores it.
+        // SAFETY: all calls are safe between fork and exec. They start a new session on this terminal and restore the
+        // default SIGINT action, in case the test runner ignores that signal.
         unsafe {
             command.pre_exec(|| {
                 libc::signal(libc::SIGINT, libc::SIG_DFL);
@@ -69,7 +70,7 @@ impl Terminal {
         self.master.write_all(text.as_bytes()).unwrap();
     }
 
-    /// Waits until the screen is as wanted. What it was instead stands in the panic.
+    /// Waits until the screen satisfies the predicate. On a timeout, the panic shows the screen.
     pub fn wait(&self, what: &str, wanted: impl Fn(&str) -> bool) {
         let (lock, changed) = &*self.screen;
         let mut screen = lock.lock().unwrap();
@@ -80,11 +81,11 @@ impl Terminal {
             }
             assert!(
                 !screen.ended,
-                "{what} did not come before the end:\n{contents}"
+                "{what} did not appear before the process exited:\n{contents}"
             );
             let (next, timeout) = changed.wait_timeout(screen, PATIENCE).unwrap();
             screen = next;
-            assert!(!timeout.timed_out(), "{what} did not come:\n{contents}");
+            assert!(!timeout.timed_out(), "{what} did not appear:\n{contents}");
         }
     }
 
@@ -107,7 +108,7 @@ impl Terminal {
         self.child.wait().unwrap()
     }
 
-    /// Whether anything on the screen has a colour.
+    /// Returns whether anything on the screen is coloured.
     pub fn is_colored(&self) -> bool {
         let screen = self.screen.0.lock().unwrap();
         let screen = screen.parser.screen();
@@ -118,11 +119,11 @@ impl Terminal {
         })
     }
 
-    /// Whether the terminal shows what is typed, line by line, as it does for a shell.
+    /// Returns whether the terminal is back in its normal mode, with echo and line buffering.
     pub fn is_as_usual(&self) -> bool {
         use std::os::fd::AsRawFd as _;
         let mut settings = std::mem::MaybeUninit::<libc::termios>::uninit();
-        // SAFETY: the call writes the structure that it is given.
+        // SAFETY: the pointer is valid for writing a `termios`.
         let settings = unsafe {
             assert_eq!(
                 libc::tcgetattr(self.master.as_raw_fd(), settings.as_mut_ptr()),
@@ -139,7 +140,7 @@ fn size(number: u16) -> NonZeroU16 {
     NonZeroU16::new(number).unwrap()
 }
 
-// Only against waiting for ever: nothing is said about how long anything takes.
+// This timeout only prevents a hang. It asserts nothing about speed.
 pub const PATIENCE: std::time::Duration = std::time::Duration::from_secs(120);
 
 impl Drop for Terminal {
@@ -156,7 +157,7 @@ fn read(mut reader: File, mut answers: File, shared: &(Mutex<Screen>, Condvar)) 
         let mut screen = shared.0.lock().unwrap();
         screen.ended = count == 0;
         screen.parser.process(&buffer[..count]);
-        // A terminal tells where its cursor is when it is asked.
+        // Reply to cursor position queries, as a real terminal does.
         if buffer[..count].windows(4).any(|bytes| bytes == b"\x1b[6n") {
             let (row, column) = screen.parser.screen().cursor_position();
             let _ = write!(answers, "\x1b[{};{}R", row + 1, column + 1);
@@ -170,7 +171,7 @@ fn read(mut reader: File, mut answers: File, shared: &(Mutex<Screen>, Condvar)) 
 
 fn pair() -> (File, OwnedFd) {
     let (mut master, mut slave) = (0, 0);
-    // SAFETY: both places are written before they are read; the null pointers ask for what the system has by default.
+    // SAFETY: both output pointers are valid, and the null pointers select the system's defaults.
     let made = unsafe {
         libc::openpty(
             &raw mut master,
@@ -181,7 +182,7 @@ fn pair() -> (File, OwnedFd) {
         )
     };
     assert_eq!(made, 0);
-    // SAFETY: the call above made both and nobody else has them.
+    // SAFETY: the call just created both descriptors, and they have no other owner.
     let (master, slave) = unsafe { (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) };
     set_size(&master, ROWS, COLUMNS);
     (master, slave)
@@ -195,7 +196,7 @@ fn set_size(master: &File, rows: u16, columns: u16) {
         ws_xpixel: 0,
         ws_ypixel: 0,
     };
-    // SAFETY: the call reads the structure that it is given.
+    // SAFETY: the call only reads the given `winsize`.
     assert_eq!(
         unsafe { libc::ioctl(master.as_raw_fd(), libc::TIOCSWINSZ, &raw const size) },
         0

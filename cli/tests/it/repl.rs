@@ -1,4 +1,4 @@
-//! The prompt in a terminal.
+//! Tests the interactive prompt in a pseudoterminal.
 
 use crate::pseudo_terminal::Terminal;
 use crate::test_server::Server;
@@ -62,7 +62,7 @@ fn history_comes_back_without_passwords() {
     assert!(terminal.end().success());
 
     let mut terminal = prompt(&server);
-    // The command that left is the last one.
+    // The `\q` that ended the session is the most recent entry.
     terminal.send(UP);
     terminal.wait_for("> \\q");
     terminal.send(UP);
@@ -85,7 +85,7 @@ fn tab_completes_from_the_schema() {
     let typed = "SELECT conv FROM chat.messages m;";
     terminal.send(typed);
     terminal.wait_for(typed);
-    // The first tab waits for the schema, which is loaded behind the prompt.
+    // The first Tab waits for the schema, which loads in the background.
     terminal.send(&LEFT.repeat(typed.len() - "SELECT conv".len()));
     terminal.send(TAB);
     terminal.wait_for("SELECT conversation FROM chat.messages m;");
@@ -148,7 +148,7 @@ fn the_prompt_survives_its_server() {
     let mut terminal = prompt(&server);
     server.kill();
     terminal.send("SELECT 'gone';\r");
-    terminal.wait_for("is the server running?");
+    terminal.wait_for("check that the server is running");
     ready(&terminal, &server);
     server.start_again();
     terminal.send("SELECT 'back' AS again;\r");
@@ -182,7 +182,7 @@ fn live_queries_go_on_when_their_server_is_back() {
     terminal.send("\\subscribe SELECT * FROM c.t\r");
     terminal.wait_for("live after 1 row;");
     server.kill();
-    terminal.wait_for("-- the connection is lost; trying again");
+    terminal.wait_for("-- connection lost; reconnecting");
     server.start_again();
     server.out(&["-c", "INSERT INTO c.t VALUES (2)"]);
     terminal.wait_for("  id=2");
@@ -206,7 +206,7 @@ fn ctrl_c_at_the_question_for_a_password_gives_the_terminal_back() {
     let mut command = server.kalam();
     command.args(["--user", "ann"]);
     let mut terminal = Terminal::start(command);
-    terminal.wait_for("Password of ann");
+    terminal.wait_for("Password for ann");
     terminal.send(CTRL_C);
     assert_eq!(terminal.end().code(), Some(130));
     assert!(terminal.is_as_usual());
@@ -232,10 +232,10 @@ fn a_stored_password_that_is_refused_is_asked_for() {
         let mut command = server.kalam();
         command.args(&args);
         let mut terminal = Terminal::start(command);
-        terminal.wait_for("Password of ann");
+        terminal.wait_for("Password for ann");
         terminal.send("another horse\r");
         match args[0] {
-            "login" => terminal.wait_for("is saved as `work`"),
+            "login" => terminal.wait_for("saved the login for ann at"),
             _ => terminal.wait_for("\nann@"),
         }
     }
@@ -283,13 +283,13 @@ fn whole_tables_are_changed_after_a_yes_only() {
     ]);
     let mut terminal = prompt(&server);
     terminal.send("DROP TABLE y.t;\r");
-    terminal.wait_for("Go on? [y/N]");
+    terminal.wait_for("Continue? [y/N]");
     terminal.send("n\r");
-    terminal.wait_for("needs a yes");
+    terminal.wait_for("was not confirmed");
     ready(&terminal, &server);
     terminal.send("DROP TABLE y.t;\r");
     terminal.wait("the second question", |screen| {
-        screen.matches("Go on? [y/N]").count() == 2
+        screen.matches("Continue? [y/N]").count() == 2
     });
     terminal.send("y\r");
     terminal.wait_for("dropped");
@@ -299,7 +299,7 @@ fn whole_tables_are_changed_after_a_yes_only() {
 fn text_of_every_script_is_edited_and_shown() {
     let server = Server::start();
     let mut terminal = prompt(&server);
-    // The last character is taken back: a family of three is one.
+    // Backspace deletes one grapheme, and the family emoji is a single grapheme.
     terminal.send("SELECT 'שלום 日本語 👩‍👩‍👧' AS words;");
     terminal.wait_for("AS words;");
     terminal.send(&LEFT.repeat("' AS words;".len()));
@@ -330,7 +330,7 @@ fn history_is_searched_backwards() {
     terminal.wait_for("(history: )");
     terminal.send("needle");
     terminal.wait_for(") SELECT 'needle';");
-    // What is found comes into the line, where it can be changed.
+    // The match is copied into the line, where it can be edited.
     terminal.send(ENTER);
     let line = format!("{}SELECT 'needle';", host(&server));
     terminal.wait("it twice", |screen| screen.matches(&line).count() == 2);
@@ -378,7 +378,7 @@ fn a_command_leaves_the_statement_before_it_alone() {
     terminal.wait_for("… ");
     terminal.send("\\d n.t\r");
     terminal.wait_for("id");
-    // It is there again, to go on with.
+    // The pending statement is restored for further editing.
     terminal.wait("it twice", |screen| {
         screen.matches("DELETE FROM n.t").count() == 2
     });
@@ -404,7 +404,7 @@ fn what_an_editor_did_not_change_does_not_run_again() {
     terminal.wait_for("Inserted 1 row");
     ready(&terminal, &server);
     terminal.send("\\e\r");
-    terminal.wait_for("Nothing was changed");
+    terminal.wait_for("No changes were made");
     ready(&terminal, &server);
     terminal.send("SELECT count(*) || ' in all' AS answer FROM n.t;\r");
     terminal.wait_for(" 1 in all");
@@ -415,7 +415,7 @@ fn ctrl_c_answers_a_question() {
     let server = Server::start();
     let mut terminal = prompt(&server);
     terminal.send("DROP NAMESPACE nowhere;\r");
-    terminal.wait_for("Go on? [y/N]");
+    terminal.wait_for("Continue? [y/N]");
     terminal.send(CTRL_C);
     terminal.wait_for("cancelled");
     ready(&terminal, &server);

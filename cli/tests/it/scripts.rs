@@ -1,4 +1,4 @@
-//! `-c`, `-f` and standard input.
+//! Tests non-interactive use: `-c`, `-f` and standard input.
 
 use crate::test_server::Server;
 
@@ -105,12 +105,12 @@ fn exit_codes_say_what_happened() {
             "SELECT 1",
         ],
         3,
-        "is the server running?",
+        "check that the server is running",
     );
     check(
         &["--user", "nobody", "-c", "SELECT 1"],
         3,
-        "a password is needed",
+        "a password is required",
     );
     check(&["-c", "\\nothing"], 1, "unknown command `\\nothing`");
 }
@@ -278,7 +278,10 @@ fn a_login_is_saved_and_forgotten() {
         "",
     );
     assert!(
-        stderr(&saved).contains("is saved as `work`"),
+        stderr(&saved).contains(&format!(
+            "saved the login for ann at {} as `work`",
+            server.url
+        )),
         "{}",
         stderr(&saved)
     );
@@ -457,7 +460,7 @@ fn a_subscription_prints_each_change_until_it_is_interrupted() {
         (&line["kind"], &line["row"]["id"]),
         (&"delete".into(), &2.into())
     );
-    // SAFETY: a signal to a child that has not been waited for.
+    // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
     assert_eq!(child.wait().unwrap().code(), Some(130));
 }
@@ -485,7 +488,7 @@ fn consume_prints_and_acknowledges_each_message_until_it_is_interrupted() {
         let found = serde_json::json!([line["user"], line["op"], line["row"]["id"]]);
         assert_eq!(found, serde_json::json!(["ann", "insert", id]));
     }
-    // SAFETY: a signal to a child that has not been waited for.
+    // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
     assert_eq!(child.wait().unwrap().code(), Some(130));
     let lag = server.out(&["-q", "-F", "csv", "-c", "SELECT lag FROM system.topics"]);

@@ -1,4 +1,4 @@
-//! A server of a test's own, and the program beside it, with folders that nobody else uses.
+//! Starts a server for one test, and runs `kalam` against it with isolated directories.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -6,16 +6,16 @@ use std::process::{Child, Command, Output, Stdio};
 
 use tempfile::TempDir;
 
-/// `kalamdb-server` on a free port; killed when dropped.
+/// A `kalamdb-server` process on a free port, which is killed on drop.
 pub struct Server {
     child: Child,
     pub url: String,
     folder: TempDir,
-    /// Of root, where the test chose it.
+    /// Root's password, if the test chose one.
     password: Option<&'static str>,
 }
 
-/// Built beside the program.
+/// Returns the path of the server binary, which Cargo builds next to `kalam`.
 pub fn server_binary() -> PathBuf {
     match std::env::var_os("KALAMDB_SERVER_BINARY") {
         Some(path) => path.into(),
@@ -28,7 +28,7 @@ impl Server {
         Self::launch(None)
     }
 
-    /// Whose password of root is this one, instead of one in a file.
+    /// Starts a server with this root password instead of a generated one.
     pub fn start_with_password(password: &'static str) -> Self {
         Self::launch(Some(password))
     }
@@ -44,15 +44,15 @@ impl Server {
         }
     }
 
-    /// Ends it as a power cut would, and starts it again at the same address.
+    /// Kills the server abruptly. [`start_again`](Self::start_again) restarts it on the same port.
     pub fn kill(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 
-    /// SIGSTOP makes it hang, SIGCONT lets it go on.
+    /// Sends a signal. SIGSTOP makes the server hang, and SIGCONT resumes it.
     pub fn send(&self, signal: libc::c_int) {
-        // SAFETY: a signal to a child that has not been waited for.
+        // SAFETY: the call only sends a signal, and the child has not been reaped yet.
         let sent = unsafe { libc::kill(self.child.id().cast_signed(), signal) };
         assert_eq!(sent, 0);
     }
@@ -66,7 +66,7 @@ impl Server {
         self.folder.path().join(name)
     }
 
-    /// The program with this server's folders, and nothing of the environment that it would follow.
+    /// Returns a `kalam` command that uses this server's directories and inherits no relevant environment variables.
     pub fn kalam(&self) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kalam"));
         self.set_up(&mut command);
@@ -77,7 +77,7 @@ impl Server {
         set_up(command, self.folder.path());
     }
 
-    /// What the program does with arguments and standard input.
+    /// Runs `kalam` with the given arguments and standard input.
     pub fn run(&self, args: &[&str], input: &str) -> Output {
         let mut child = self
             .kalam()
@@ -87,12 +87,12 @@ impl Server {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        // The program may end before it reads all.
+        // The process may exit before it has read all of its input.
         let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
         child.wait_with_output().unwrap()
     }
 
-    /// Standard output of what must succeed.
+    /// Runs `kalam`, asserts that it succeeds and returns its standard output.
     pub fn out(&self, args: &[&str]) -> String {
         let output = self.run(args, "");
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -110,7 +110,7 @@ impl Drop for Server {
 
 fn set_up(command: &mut Command, folder: &Path) {
     for (name, _) in std::env::vars_os() {
-        // KALAM_… of the program and KALAMDB_… of the server.
+        // This covers both the CLI's KALAM_… and the server's KALAMDB_… variables.
         if name.to_string_lossy().starts_with("KALAM") {
             command.env_remove(name);
         }

@@ -1,4 +1,4 @@
-//! Import and export: equal rows back, and refused rows named.
+//! Tests that exports and imports round-trip, and that rejected rows are reported.
 
 use kalam_link::{Json, json};
 
@@ -196,7 +196,7 @@ async fn refused_rows_are_named_and_the_others_are_in() {
     ]);
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert!(
-        ran.stderr.contains("imported 3 rows into io.t, 6 refused"),
+        ran.stderr.contains("imported 3 rows into io.t, 6 rejected"),
         "{ran:?}"
     );
     let refused = std::fs::read_to_string(node.path("refused.ndjson")).unwrap();
@@ -278,7 +278,7 @@ async fn the_first_row_of_ndjson_says_the_columns_whatever_stands_before_it() {
     let ran = node.run(&import);
     assert_eq!(ran.code, Some(1), "{ran:?}");
     assert!(
-        ran.stderr.contains("imported 2 rows into io.t, 3 refused"),
+        ran.stderr.contains("imported 2 rows into io.t, 3 rejected"),
         "{ran:?}"
     );
     for line in ["line 1: ", "line 3: ", "line 4: "] {
@@ -318,7 +318,7 @@ async fn a_conflict_is_what_the_user_says() {
     let ran = node.run(&[&import[..], &["nothing"]].concat()).ok();
     assert!(
         ran.stderr
-            .contains("imported 1 row into io.t, 1 were there already"),
+            .contains("imported 1 row into io.t, 1 already existed"),
         "{ran:?}"
     );
     let rows = node.rows("SELECT * FROM io.t ORDER BY id").await;

@@ -1,4 +1,4 @@
-//! A server of its own for each test, and the program that talks to it.
+//! A server with a signed-in client, for tests that compare `kalam` with direct queries.
 
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
@@ -9,7 +9,7 @@ use crate::test_server::Server;
 
 pub const PASSWORD: &str = "a password of root";
 
-/// A server, and a client that is signed in.
+/// A server and a client that is signed in as root.
 pub struct Node {
     pub client: Client,
     pub server: Server,
@@ -34,7 +34,7 @@ impl Node {
         last.rows.unwrap_or_default()
     }
 
-    /// `kalam` with these arguments, in the node's folder, signed in as root.
+    /// Returns a `kalam` command that runs in the server's directory and signs in as root.
     pub fn kalam(&self, arguments: &[&str]) -> Command {
         let mut command = self.server.kalam();
         command
@@ -52,7 +52,7 @@ impl Node {
     }
 }
 
-/// What the program left behind.
+/// The exit code and the output of a finished command.
 #[derive(Debug)]
 pub struct Ran {
     pub code: Option<i32>,

@@ -97,7 +97,9 @@ async fn pipeline(
         socket.answers(&mut answered).await?;
         let now_ns = now_ns();
         for id in answered.drain(..) {
-            let sent_ns = sent_ns.get(id).ok_or("received a response with an unknown id")?;
+            let sent_ns = sent_ns
+                .get(id)
+                .ok_or("received a response with an unknown id")?;
             run.latency.record((now_ns - sent_ns) / 1_000)?;
             free.push(id);
             in_flight -= 1;

@@ -1,4 +1,4 @@
-//! Prints what happens to a live query, line by line, until Ctrl-C.
+//! Prints a subscription's events, one per line, until Ctrl-C.
 
 use std::io::{self, Write as _};
 
@@ -15,14 +15,14 @@ use crate::output::{Format, Style, counted, shown};
 use crate::shell::live::qualified;
 use crate::shell::{Messages, Pager, Shell};
 
-/// The hidden column of every row.
+/// The system column that holds a row's sequence number.
 const SEQ: &str = "_seq";
 
-/// Follows a query; `sql` is a SUBSCRIBE TO. At the prompt Ctrl-C ends it well; a script ends with it.
+/// Runs a SUBSCRIBE TO statement and prints its events. Ctrl-C returns to the prompt, or aborts a script.
 ///
 /// # Errors
 ///
-/// The server's, those of the way there and of the output, and [`Error::Interrupted`].
+/// Server, network and output errors, and [`Error::Interrupted`].
 pub async fn follow(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     let sql = qualified(sql, shell)?;
     let params = shell.params_of(&sql).unwrap_or_default();
@@ -42,7 +42,7 @@ pub async fn follow(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     Subscription::close(events);
     match outcome {
         Err(Error::Interrupted) if shell.is_prompt() => {
-            // The terminal has written ^C where the cursor was.
+            // Start a new line, because the terminal has echoed ^C.
             shell.say(&format!("\n-- {}", counted(printer.changes, "change")));
             Ok(())
         }
@@ -50,6 +50,7 @@ pub async fn follow(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     }
 }
 
+/// Prints events and counts them.
 #[derive(Debug, Default)]
 struct Printer {
     schema: Vec<Field>,
@@ -63,7 +64,7 @@ impl Printer {
             SubscriptionEvent::Acknowledged { ack, load } => {
                 self.schema = ack.schema;
                 if load == Load::Resumed {
-                    note(shell, "connected again; what changed meanwhile follows");
+                    note(shell, "reconnected; missed changes follow");
                 }
             }
             SubscriptionEvent::Batch { rows, .. } => {
@@ -75,7 +76,10 @@ impl Printer {
             SubscriptionEvent::Live => {
                 note(
                     shell,
-                    &format!("live after {}; Ctrl-C ends it", counted(self.rows, "row")),
+                    &format!(
+                        "live after {}; press Ctrl-C to stop",
+                        counted(self.rows, "row")
+                    ),
                 );
             }
             SubscriptionEvent::Change(change) => {
@@ -85,10 +89,10 @@ impl Printer {
             SubscriptionEvent::Resync { reason } => {
                 note(
                     shell,
-                    &format!("begins anew ({reason:?}): what was printed so far is void"),
+                    &format!("resync ({reason:?}): discard the rows printed so far"),
                 );
             }
-            SubscriptionEvent::Offline => note(shell, "the connection is lost; trying again"),
+            SubscriptionEvent::Offline => note(shell, "connection lost; reconnecting"),
             SubscriptionEvent::RowsChanged | SubscriptionEvent::Ended(_) => {}
         }
         Ok(())
@@ -118,7 +122,7 @@ impl Printer {
         )
     }
 
-    /// One line: for people, or an object with `kind` and `row` for programs.
+    /// Prints one event: as text, or as a JSON object with `kind` and `row` in the machine-readable formats.
     fn line(
         &self,
         shell: &mut Shell,
@@ -172,7 +176,7 @@ impl Printer {
         Ok(())
     }
 
-    /// The selected columns in their order, then those that came along because they identify the row.
+    /// Returns the selected columns in order, followed by the key columns that the server added.
     fn cells<'a>(
         &'a self,
         row: &'a RowObject,
@@ -212,14 +216,15 @@ fn note(shell: &Shell, text: &str) {
     }
 }
 
+/// The kind of event that a line shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Was there when the subscription began.
+    /// A row of the initial snapshot.
     Row,
     Insert,
     Update,
     Delete,
-    /// Matches the filter, or is within the limit, since its own change or that of another row.
+    /// A row that now matches the filter or is within the limit, because it or another row changed.
     Entered,
     Left,
 }

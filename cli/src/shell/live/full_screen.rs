@@ -1,4 +1,4 @@
-//! The rows of a live query on the whole screen, kept up to date, with those that changed marked.
+//! `\live`: a full-screen view of a live query that highlights changed rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
@@ -17,21 +17,21 @@ use crate::output::{self, Format, Header, Paint, Rows, Style};
 use crate::shell::live::qualified;
 use crate::shell::{self, Shell};
 
-// The other screen of the terminal, without a cursor; and back.
+// Escape sequences that enter and leave the alternate screen, hiding and showing the cursor.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";
 const LEAVE: &str = "\x1b[?25h\x1b[?1049l";
 const HOME: &str = "\x1b[H";
 const CLEAR_LINE: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-/// Lines above and below the rows: title, names of columns and the line below them, one in reserve.
+/// Number of lines that are not rows: the title, the header, the header's rule and one spare line.
 const FRAME_LINES: usize = 4;
 
 /// Shows the rows until Ctrl-C.
 ///
 /// # Errors
 ///
-/// [`Error::NoTerminal`], the server's, and those of the way there.
+/// [`Error::NoTerminal`], and server and network errors.
 pub async fn screen(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     if shell::screen().is_none() {
         return Err(Error::NoTerminal { name: "live" });
@@ -64,10 +64,10 @@ pub async fn screen(shell: &mut Shell, sql: &str) -> Result<(), Error> {
     outcome
 }
 
-/// Whether the terminal shows its other screen.
+/// Whether the alternate screen is active.
 static ENTERED: AtomicBool = AtomicBool::new(false);
 
-/// Back to the usual screen, however this ends.
+/// A guard that leaves the alternate screen on drop.
 struct AlternateScreen;
 
 impl AlternateScreen {
@@ -84,19 +84,20 @@ impl Drop for AlternateScreen {
     }
 }
 
-/// Back to the usual screen, if the other one is shown: a second time would move the cursor.
+/// Leaves the alternate screen if it is active. Leaving it twice would move the cursor.
 pub fn leave_screen() {
     if ENTERED.swap(false, Ordering::Relaxed) {
         let _ = write_out(LEAVE.as_bytes());
     }
 }
 
+/// The rows and the scroll position of the view.
 struct View {
     sql: String,
     style: Style,
     rows: Vec<Arc<Row>>,
     status: LiveStatus,
-    /// Indexes of rows that are new or other than in the snapshot before.
+    /// Indexes of the rows that are new or changed since the previous snapshot.
     changed: BTreeSet<usize>,
     updates: u64,
     /// Index of the first row on the screen.
@@ -125,7 +126,7 @@ impl View {
         for row in &self.rows {
             before.insert(Arc::as_ptr(row), ());
         }
-        // Rows that stayed are the same allocation.
+        // An unchanged row keeps its allocation, so comparing pointers is enough.
         let changed = |row: &Arc<Row>| !before.contains_key(&Arc::as_ptr(row));
         self.changed = match self.updates {
             0 => BTreeSet::new(),
@@ -141,7 +142,7 @@ impl View {
         self.updates += 1;
     }
 
-    /// Draws over what is there, line by line, so that nothing flickers.
+    /// Redraws by overwriting each line, which avoids flicker.
     fn draw(&mut self, schema: &[Field]) -> Result<(), Error> {
         let Some((columns, lines)) = shell::screen() else {
             return Ok(());
@@ -182,12 +183,12 @@ impl View {
             output::counted(all as u64, "row")
         };
         format!(
-            "{status}, {count} │ {} │ Ctrl-C ends",
+            "{status}, {count} │ {} │ Ctrl-C to stop",
             self.sql.split_whitespace().collect::<Vec<_>>().join(" ")
         )
     }
 
-    /// One line a row: marks and the height of the screen depend on it.
+    /// Renders the rows with exactly one line each, which highlighting and scrolling rely on.
     fn table(&self, schema: &[Field], shown: Range<usize>) -> Result<String, Error> {
         let rows: Vec<Vec<Json>> = self.rows[shown]
             .iter()
@@ -206,7 +207,7 @@ impl View {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// The last rows stay on the usual screen.
+    /// Prints the final rows on the normal screen.
     fn leave(&self, schema: &[Field]) -> Result<(), Error> {
         let lines = shell::screen().map_or(0, |(_, lines)| lines);
         let end = self.rows.len().min(self.top + lines);
@@ -215,8 +216,8 @@ impl View {
     }
 }
 
-/// The first of the rows on a screen with `room` for some of `all`, of which `top` was the first: it moves no further than
-/// it must to show what changed, the last of that where not all fits.
+/// Returns the index of the first visible row. The view scrolls from `top` just far enough to show the changed rows, or
+/// the last of them if they do not all fit.
 fn scrolled(top: usize, room: usize, all: usize, changed: &BTreeSet<usize>) -> usize {
     let top = match (changed.first(), changed.last()) {
         (_, Some(last)) if *last >= top + room => last + 1 - room,
@@ -236,7 +237,7 @@ fn cells(row: &Row, schema: &[Field]) -> Vec<Json> {
     schema.iter().map(cell).collect()
 }
 
-/// Adds a line, cut to the width of the screen.
+/// Appends a line, truncated to the screen's width.
 fn push_line(out: &mut String, line: &str, columns: usize, paint: Paint, style: Option<Ansi>) {
     let mut cut = String::new();
     let mut width = 0;
@@ -248,7 +249,7 @@ fn push_line(out: &mut String, line: &str, columns: usize, paint: Paint, style: 
         cut.push(c);
     }
     match style {
-        // A whole line in colour shows better than its text.
+        // Highlight the full width, which is easier to see than the text alone.
         Some(style) => {
             cut.push_str(&" ".repeat(columns.saturating_sub(cut.width())));
             let plain = if paint == Paint::Plain {

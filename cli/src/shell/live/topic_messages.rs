@@ -1,4 +1,4 @@
-//! Prints the messages of a topic as a worker of a group, line by line, until Ctrl-C.
+//! `\consume`: prints a topic's messages as a member of a consumer group, until Ctrl-C.
 
 use std::num::NonZeroU16;
 
@@ -9,18 +9,20 @@ use crate::error::Error;
 use crate::output::{Format, Style, counted, harmless};
 use crate::shell::{Messages, Pager, Shell};
 
-/// Acknowledges each message once it is written. At the prompt Ctrl-C ends it well; a script ends with it.
+/// Prints each message and then acknowledges it. Ctrl-C returns to the prompt, or aborts a script.
 ///
 /// # Errors
 ///
-/// The server's, those of the way there and of the output, and [`Error::Interrupted`].
+/// Server, network and output errors, and [`Error::Interrupted`].
 pub async fn consume(shell: &mut Shell, topic: &str, group: &str) -> Result<(), Error> {
     let mut consumer = shell.client.consume(topic, group);
     if let Some(namespace) = &shell.namespace {
         consumer = consumer.namespace(namespace);
     }
     if shell.messages == Messages::Shown {
-        shell.say(&format!("-- consuming as group {group}; Ctrl-C ends it"));
+        shell.say(&format!(
+            "-- consuming as group {group}; press Ctrl-C to stop"
+        ));
     }
     let interrupts = shell.interrupts.clone();
     let output_failed = tokio::sync::Notify::new();
@@ -46,14 +48,14 @@ pub async fn consume(shell: &mut Shell, topic: &str, group: &str) -> Result<(), 
     let consumer = consumer.concurrency(NonZeroU16::MIN);
     consumer.run_until(stop, print).await?;
     if matches!(end, Error::Interrupted) && shell.is_prompt() {
-        // The terminal has written ^C where the cursor was.
+        // Start a new line, because the terminal has echoed ^C.
         shell.say(&format!("\n-- {}", counted(printed, "message")));
         return Ok(());
     }
     Err(end)
 }
 
-/// For people, or an object for programs.
+/// Formats a message as text, or as a JSON object in the machine-readable formats.
 fn line(style: &Style, event: &Event) -> String {
     let op = match event.op {
         ChangeType::Insert => "insert",

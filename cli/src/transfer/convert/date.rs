@@ -1,4 +1,5 @@
-//! Dates and times of day as people write them. They are taken apart here; `chrono` knows which of them exist.
+//! Parses dates and times of day in common human formats. This module splits them into parts, and `chrono` validates
+//! the parts.
 
 use chrono::{Month, NaiveDate, NaiveTime, Weekday};
 use serde::{Deserialize, Serialize};
@@ -6,10 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::Convention;
 use super::number::are_digits;
 
-// As in Excel: 29 is 2029, 30 is 1930.
+// Two-digit years follow Excel: 29 means 2029, and 30 means 1930.
 const SHORT_YEARS_FROM: u32 = 1930;
 const MICROSECOND_DIGITS: usize = 6;
 
+/// The order of day, month and year in a date.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DateOrder {
@@ -30,11 +32,11 @@ impl Convention for DateOrder {
     }
 }
 
-/// A date, a time of day, or both.
+/// A parsed date, time of day, or both.
 pub struct Written<'a> {
     pub date: Option<Date<'a>>,
     pub clock: Option<Clock>,
-    /// It is written in the form of ISO 8601 that the server reads.
+    /// Whether the text is already in an ISO 8601 form that the server accepts.
     pub is_iso: bool,
 }
 
@@ -75,11 +77,11 @@ pub fn begins_as_iso(text: &str) -> bool {
     )
 }
 
-/// The three parts of a date, as they follow each other.
+/// The three parts of a date, in the order in which they were written.
 #[derive(Clone, Copy)]
 pub struct Date<'a> {
     parts: [&'a str; 3],
-    /// What a month's name or a year at the beginning shows.
+    /// The order implied by a month name or a leading four-digit year.
     pub own_order: Option<DateOrder>,
     has_dots: bool,
 }
@@ -107,7 +109,7 @@ impl<'a> Date<'a> {
         })
     }
 
-    /// None: there is no such day.
+    /// Interprets the parts in the given order. Returns `None` if that date does not exist.
     pub fn in_order(&self, order: DateOrder) -> Option<NaiveDate> {
         let [year, month, day] = match (self.own_order.unwrap_or(order), self.parts) {
             (DateOrder::Dmy, [day, month, year])
@@ -127,7 +129,8 @@ impl<'a> Date<'a> {
         )
     }
 
-    /// The same, without the order that one has to ask for: `24.01.31` with the year first.
+    /// Interprets the parts like [`in_order`](Self::in_order), but never reads a dotted date such as `24.01.31` as year
+    /// first. That order must be requested explicitly.
     pub fn in_usual_order(&self, order: DateOrder) -> Option<NaiveDate> {
         self.in_order(order)
             .filter(|_| !(self.has_dots && order == DateOrder::Ymd))
@@ -145,12 +148,13 @@ impl<'a> Date<'a> {
     }
 }
 
+/// A parsed time of day with its optional UTC offset.
 #[derive(Clone, Copy, Default)]
 pub struct Clock {
     pub time: NaiveTime,
-    /// East of UTC, if a zone is written.
+    /// The offset east of UTC, if the text has one.
     pub offset_seconds: Option<i64>,
-    /// It had digits below the microsecond.
+    /// Whether digits below the microsecond were truncated.
     pub is_cut: bool,
     is_iso: bool,
 }
@@ -192,7 +196,7 @@ impl Clock {
     }
 }
 
-/// The hour by the AM or PM that `rest` may begin with, and what follows that.
+/// Converts an hour to the 24-hour clock if `rest` starts with AM or PM. Returns the hour and the remaining text.
 fn of_24_hours(hour: u32, rest: &str) -> Option<(u32, &str)> {
     let (added, rest) = match rest.split_at_checked(2) {
         Some(("AM" | "am", rest)) => (0, rest),
@@ -226,7 +230,7 @@ fn number(digits: &str, digits_max: usize) -> Option<u32> {
         .filter(|_| digits.len() <= digits_max && are_digits(digits))
 }
 
-/// `20240131` and `20240131235959`, which many programs write, as microseconds since 1970.
+/// Parses a compact date such as `20240131` or `20240131235959` into microseconds since 1970.
 pub fn without_hyphens(text: &str) -> Option<i64> {
     if !matches!(text.len(), 8 | 12 | 14) || !are_digits(text) {
         return None;

@@ -1,4 +1,4 @@
-//! Numbers as people write them: with a decimal point or comma, and with thousands set apart.
+//! Parses numbers in human formats, with a decimal point or comma and with thousands separators.
 
 use std::borrow::Cow;
 
@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Convention;
 
-/// Set thousands apart whatever the decimal mark is.
+/// Thousands separators that are valid with either decimal mark.
 const GROUP_MARKS: [char; 6] = [' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '’'];
 
+/// The character that separates the fraction of a number.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DecimalMark {
@@ -28,25 +29,26 @@ impl Convention for DecimalMark {
     }
 }
 
-/// What the kind of input says about the point in `1.234`.
+/// The meaning of the point in `1.234`, as implied by the input format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PointIs {
     #[default]
     Decimal,
-    /// Unless other numbers show otherwise.
+    /// A decimal point, unless other numbers show otherwise.
     LikelyDecimal,
     Unknown,
 }
 
-/// The number as programs write it. None: it is none with this mark.
+/// Normalizes a number to a plain form such as `-1234.5`. Returns `None` if the text is not a number with this decimal
+/// mark.
 pub fn plain_number(text: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
-    // Accountants write -5 as (5) or 5-.
+    // In accounting, -5 is written as (5) or 5-.
     let amount = match text.as_bytes() {
         [b'(', b'0'..=b'9', .., b')'] => &text[1..text.len() - 1],
         [b'0'..=b'9', .., b'-'] => &text[..text.len() - 1],
         _ => return with_sign_first(text, mark),
     };
-    // But `5,-` is a price without cents.
+    // However, `5,-` is a price without cents and not a negative number.
     let amount = with_sign_first(amount, mark).filter(|amount| !amount.ends_with('.'))?;
     Some(format!("-{amount}").into())
 }
@@ -95,7 +97,7 @@ pub fn are_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// `1,234,567`, or `12,34,567` as in India.
+/// Returns whether digits are validly grouped, as in `1,234,567` or the Indian `12,34,567`.
 fn is_grouped(whole: &str, thousands: char) -> bool {
     let mark = whole.chars().find(|mark| !mark.is_ascii_digit());
     let Some(mark) = mark.filter(|mark| *mark == thousands || GROUP_MARKS.contains(mark)) else {
@@ -111,7 +113,7 @@ fn is_grouped(whole: &str, thousands: char) -> bool {
             || (mark == ',' && groups.all(|group| has_digits(group, 2))))
 }
 
-/// The protocol's word for a float that is no number.
+/// Returns the protocol's spelling of NaN or an infinity.
 pub fn not_finite(text: &str) -> Option<&'static str> {
     Some(match text.to_ascii_lowercase().as_str() {
         "nan" => "NaN",
@@ -121,11 +123,14 @@ pub fn not_finite(text: &str) -> Option<&'static str> {
     })
 }
 
-/// With the 15 digits that spreadsheets show: 3 × 19.99 is 59.97 there, and saved as 59.970000000000006.
+/// Formats a number with the 15 digits that spreadsheets display. For example, 3 × 19.99 is displayed as 59.97 but
+/// saved as 59.970000000000006.
 pub fn as_shown(number: f64) -> String {
     if number.fract() == 0.0 {
         return number.to_string();
     }
-    let rounded: f64 = format!("{number:.14e}").parse().expect("it is a number");
+    let rounded: f64 = format!("{number:.14e}")
+        .parse()
+        .expect("a formatted float parses");
     rounded.to_string()
 }

@@ -1,4 +1,4 @@
-//! Numbers in columns of times: what they count, and what their size says about that.
+//! Numbers in date and time columns: their possible units, and which unit their magnitude suggests.
 
 use std::ops::Range;
 
@@ -13,16 +13,17 @@ use crate::transfer::reader::Cell;
 use crate::transfer::value_encoding::text_of;
 
 pub const DAY_MICROS: i128 = 86_400_000_000;
-/// Excel's number of 1970-01-01.
+/// Excel's serial number for 1970-01-01.
 const EXCEL_DAYS_TO_1970: i128 = 25_569;
-/// Excel's number of 1900-03-01. Before it, Excel counts a leap day that never was.
+/// Excel's serial number for 1900-03-01. Earlier numbers are off by one, because Excel treats 1900 as a leap year.
 const EXCEL_DAYS_MIN: i128 = 61;
-/// 1982 to 2099 in Excel; as days since 1970 they lie after 2052.
+/// Excel's serial numbers for 1982 to 2099. Read as days since 1970, they would fall after 2052.
 const EXCEL_DAYS: Range<i128> = 30_000..73_051;
 const YEARS: Range<i128> = 1_000..2_101;
-/// The years 1 to 9999.
+/// The years 1 to 9999, as days since 1970.
 pub const DAYS: Range<i128> = -719_162..2_932_897;
-/// From 1973 to 2286, but microseconds up to the year 9999, and nanoseconds from there on.
+/// The magnitudes that suggest each unit. They cover the years 1973 to 2286, except that microseconds extend to the
+/// year 9999 and nanoseconds start above that.
 const SIZES: [(Range<i128>, TimeUnit); 4] = [
     (100_000_000..10_000_000_000, TimeUnit::Seconds),
     (100_000_000_000..10_000_000_000_000, TimeUnit::Milliseconds),
@@ -36,6 +37,7 @@ const SIZES: [(Range<i128>, TimeUnit); 4] = [
     ),
 ];
 
+/// The unit of a number that represents a date or time.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TimeUnit {
@@ -61,7 +63,7 @@ impl Convention for TimeUnit {
             Self::Microseconds => "microseconds since 1970",
             Self::Nanoseconds => "nanoseconds since 1970",
             Self::Days => "days since 1970",
-            Self::Excel => "Excel's days",
+            Self::Excel => "Excel serial dates",
         }
     }
 }
@@ -85,41 +87,42 @@ impl TimeUnit {
     }
 }
 
-/// A number that stands for a time.
+/// A number that represents a date or time.
 #[derive(Clone, Copy)]
 pub struct Count {
     number: Decimal,
     pub origin: Origin,
-    /// The microseconds since 1970 if its digits are a date without hyphens.
+    /// The value in microseconds since 1970, if the digits also form a compact date such as `20240131`.
     pub as_date: Option<i64>,
 }
 
+/// The source of a numeric time, which affects how it is interpreted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
-    /// Text with `+` before it, which says that it is the number of the protocol.
+    /// Text with a leading `+`, which marks it as being in the protocol's unit.
     Signed,
-    /// JSON, in which exports have the numbers of the protocol.
+    /// A JSON number. JSON exports use the protocol's unit.
     Json,
     Spreadsheet,
     Other,
 }
 
-/// What the size of a number says.
+/// The interpretation that a number's magnitude suggests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
-    /// Nothing, and no unit has to be known for it.
+    /// No evidence, because the number can be read without inferring a unit.
     Neutral,
     Of(TimeUnit),
-    /// In the unit of the protocol it is an unusual time.
+    /// An unusual time if it is read in the protocol's unit.
     Unusual,
-    /// Rather a year, or a date or time of day without what stands between its parts.
+    /// More likely a year, or a date or time of day without separators.
     NoCount,
-    /// Rather Excel's days.
+    /// More likely an Excel serial date.
     Excel,
 }
 
 impl Count {
-    /// None: the cell is no number.
+    /// Parses a value as a numeric time. Returns `None` if it is not a number.
     pub fn of(cell: &Cell<'_>) -> Option<Self> {
         match cell {
             Cell::Text(text) if text.starts_with('+') => Self::read(text, Origin::Signed),
@@ -134,7 +137,7 @@ impl Count {
     }
 
     fn read(text: &str, origin: Origin) -> Option<Self> {
-        // Not `45,365`, which may have thousands.
+        // Accept a decimal comma, but not in `45,365`, where it may be a thousands separator.
         let with_comma = || {
             plain_number(text, DecimalMark::Comma)
                 .filter(|_| plain_number(text, DecimalMark::Point).is_none())
@@ -161,7 +164,7 @@ impl Count {
         let is_json = self.origin == Origin::Json;
         if data_type == DataType::Time {
             return match whole {
-                // More than a day has milliseconds.
+                // This is more milliseconds than a day has, so it must be microseconds.
                 86_400_000.. => Size::Of(TimeUnit::Microseconds),
                 ..100 if is_json && is_whole => Size::Unusual,
                 _ => Size::NoCount,
@@ -169,14 +172,14 @@ impl Count {
         }
         let by_size = SIZES.iter().find(|(sizes, _)| sizes.contains(&whole.abs()));
         match (by_size.map(|(_, unit)| *unit), data_type) {
-            // Exports have these for years long before 1.
+            // Exports contain such values for dates long before the year 1.
             (Some(_), DataType::Date) if (-last..0).contains(&whole) => Size::Unusual,
             (Some(TimeUnit::Nanoseconds), _) if whole < 0 => Size::Unusual,
             (Some(unit), _) => Size::Of(unit),
             _ if !is_whole || self.origin == Origin::Spreadsheet => Size::Excel,
             (_, DataType::Date) if EXCEL_DAYS.contains(&whole) && is_json => Size::Unusual,
             _ if EXCEL_DAYS.contains(&whole) => Size::Excel,
-            // `202401` and `31012024` are no counts of days.
+            // `202401` and `31012024` are not day counts.
             (_, DataType::Date) if whole >= EXCEL_DAYS.end && !is_json => Size::NoCount,
             _ if YEARS.contains(&whole) && !is_json => Size::NoCount,
             (_, DataType::Date) if DAYS.contains(&whole) => Size::Of(TimeUnit::Days),
@@ -184,14 +187,14 @@ impl Count {
         }
     }
 
-    /// Since 1970, for a TIME since midnight. None: it is beyond every time.
+    /// Returns the nanoseconds since 1970, or since midnight for a TIME. Returns `None` if the value is out of range.
     pub fn nanoseconds(&self, unit: TimeUnit, data_type: DataType) -> Option<i128> {
         let (digits, one) = self.fraction();
         let nanoseconds = digits.checked_mul(unit.nanoseconds())?.div_euclid(one);
         if unit != TimeUnit::Excel {
             return Some(nanoseconds);
         }
-        // Excel keeps milliseconds, which no fraction of a day hits exactly.
+        // Round to Excel's millisecond precision, which a fraction of a day rarely represents exactly.
         let (milli, day) = (TimeUnit::Milliseconds.nanoseconds(), unit.nanoseconds());
         let rounded = nanoseconds.checked_add(milli / 2)? / milli * milli;
         match data_type {
@@ -200,7 +203,7 @@ impl Count {
         }
     }
 
-    /// Numerator and denominator.
+    /// Returns the number as a numerator and a denominator.
     fn fraction(&self) -> (i128, i128) {
         (
             self.number.unscaled(),
@@ -209,10 +212,10 @@ impl Count {
     }
 }
 
-/// Whether an import would take this number of the protocol for something else.
+/// Returns whether an import would misread this number, which is in the protocol's unit.
 pub fn is_mistakable(number: i64, data_type: DataType) -> bool {
     let count = Count {
-        number: Decimal::new(number.into(), 0).expect("it has 19 digits at most"),
+        number: Decimal::new(number.into(), 0).expect("an i64 has at most 19 digits"),
         origin: Origin::Json,
         as_date: None,
     };

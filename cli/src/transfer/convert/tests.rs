@@ -2,7 +2,7 @@ use kalam_link::json;
 
 use super::*;
 
-/// In a column whose numbers have the unit of the protocol.
+/// Converts a value for a column whose numeric times use the protocol's unit.
 fn converted(cell: Cell<'_>, data_type: DataType) -> Result<Json, BadValue> {
     let mut converter = Converter::new(data_type, String::new());
     converter.form.unit = Some(TimeUnit::of_protocol(data_type));

@@ -1,4 +1,5 @@
-//! Cells into columns of times. They travel as ISO 8601, since the server doubts the unit of some numbers.
+//! Converts values for date and time columns. They are sent as ISO 8601 strings, because the server treats the unit of
+//! some numbers as ambiguous.
 
 use chrono::NaiveDate;
 use kalam_link::{DataType, Json, Value};
@@ -35,7 +36,7 @@ impl Converter {
         })
     }
 
-    /// In microseconds.
+    /// Converts a numeric time to microseconds.
     fn counted(&mut self, count: Count, cell: &Cell<'_>) -> Result<i128, BadValue> {
         let data_type = self.data_type;
         if let Some(micros) = count.as_date.filter(|_| data_type != DataType::Time) {
@@ -73,13 +74,13 @@ impl Converter {
         let clock = written.clock.unwrap_or_default();
         let day = match (written.date, self.data_type == DataType::Time) {
             (Some(date), false) => self.day(date, cell)?,
-            // The first day of 1970.
+            // 1970-01-01.
             (None, true) if clock.offset_seconds.is_none() => NaiveDate::default(),
             _ => return Err(self.invalid(cell)),
         };
         let offset_seconds = clock.offset_seconds.unwrap_or(0);
         let (suits, offset_seconds) = match self.data_type {
-            // Midnight by its own clock.
+            // A date with a time must be midnight in its own time zone, so the offset is ignored.
             DataType::Date => (written.clock.is_none(), 0),
             DataType::Timestamp if offset_seconds != 0 => {
                 self.remark(Remark::MovedToUtc);
@@ -129,7 +130,7 @@ impl Converter {
     }
 }
 
-/// The number of the protocol only for the years that ISO 8601 does not have.
+/// Returns the time as an ISO 8601 string, or as the protocol's number if its year is outside the range of ISO 8601.
 fn parameter(time: &Value) -> Json {
     time_text(time).map_or_else(|| json_of(time), Json::String)
 }

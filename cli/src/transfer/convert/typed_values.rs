@@ -1,4 +1,4 @@
-//! Values that have a type of their own, as in Parquet, into columns that are not for times.
+//! Converts typed values, such as those from Parquet, for columns other than dates and times.
 
 use kalam_link::core::cell::value_from_cell;
 use kalam_link::core::decimal::Decimal;
@@ -7,8 +7,10 @@ use kalam_link::{DataType, Json, Value};
 use crate::transfer::rejection::BadValue;
 use crate::transfer::value_encoding::{json_of, parameter_of, text_of, time_text};
 
-/// The parameter that stands for a value of a file in a column of another type, or why there is none. Numbers of times count
-/// days in one type and microseconds in others, and bytes travel as base64: only text means the same everywhere.
+/// Converts a typed value to the parameter for a column, which may have another type.
+///
+/// Dates and times are sent as text, because their numbers mean days for one type and microseconds for others. Bytes
+/// need care too, because they are sent as base64.
 pub fn parameter_for(value: &Value, column: DataType) -> Result<Json, BadValue> {
     let shown = || text_of(value).unwrap_or_default();
     Ok(match (value, column) {
@@ -52,7 +54,7 @@ pub fn parameter_for(value: &Value, column: DataType) -> Result<Json, BadValue> 
     })
 }
 
-/// A number without a fraction, if a BIGINT holds it.
+/// Returns a number as an integer, if it has no fraction and fits in a BIGINT.
 fn integer_of(value: &Value) -> Option<i64> {
     let integer = match value {
         Value::Float(number) if number.fract() == 0.0 => *number as i128,
@@ -66,8 +68,8 @@ fn integer_of(value: &Value) -> Option<i64> {
     i64::try_from(integer).ok()
 }
 
-/// Whether a FLOAT or DOUBLE gives a number back: by its exact value, or by the digits that it shows, since none is
-/// exactly 0.1.
+/// Returns whether a number survives a round trip through FLOAT or DOUBLE. Either its exact value or its printed digits
+/// must match, since no float is exactly 0.1.
 fn is_kept(value: &Value, column: DataType) -> bool {
     let (Some(own), Ok(float)) = (value.data_type(), value_from_cell(&json_of(value), column))
     else {

@@ -1,4 +1,4 @@
-//! Batches as CSV, TSV, NDJSON or a JSON array.
+//! Writes record batches as CSV, TSV, NDJSON or a JSON array.
 
 use std::borrow::Cow;
 use std::io::{BufWriter, Write as _};
@@ -17,6 +17,7 @@ use crate::transfer::value_encoding::{self, Column};
 
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
+/// A writer for the text formats.
 pub struct Text {
     out: BufWriter<Target>,
     columns: Vec<Column>,
@@ -126,7 +127,7 @@ fn append_record(
                 false => Cow::Borrowed(text),
             });
         match text.as_deref() {
-            // A spreadsheet may cut at all of these, and a formula may follow.
+            // A spreadsheet may split on any of these characters, and the text after the split could be a formula.
             Some(text) if csv.excel && text.contains([',', ';', '\t']) => append_quoted(text, line),
             text => append_field(text, &csv.null, delimiter, line),
         }
@@ -134,7 +135,7 @@ fn append_record(
     line.extend_from_slice(if csv.excel { b"\r\n" } else { b"\n" });
 }
 
-/// To a spreadsheet, for which `-Infinity` is a formula.
+/// Returns whether a spreadsheet reads the value as a number. It reads `-Infinity` as a formula.
 fn is_number(value: &Value, text: &str) -> bool {
     !matches!(value, Value::Text(_) | Value::Bytes(_)) && text.parse().is_ok_and(f64::is_finite)
 }

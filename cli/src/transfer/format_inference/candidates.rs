@@ -1,4 +1,4 @@
-//! Which ways to read a column its values rule out, and the question to the user if not exactly one is left.
+//! Tracks which conventions a column's values rule out, and builds the error for the user unless exactly one remains.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use kalam_link::DataType;
 use crate::transfer::convert::{Convention, TimeUnit};
 use crate::transfer::input_options::word_for;
 
-/// A value that shows something.
+/// A value that serves as evidence, with its line number.
 #[derive(Clone, Debug)]
 pub struct Witness {
     pub line: u64,
@@ -16,16 +16,16 @@ pub struct Witness {
 
 impl fmt::Display for Witness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "'{}' in line {}", self.shown, self.line)
+        write!(f, "'{}' on line {}", self.shown, self.line)
     }
 }
 
-/// What only the user can say about a column.
+/// An ambiguity in a column that only the user can resolve.
 #[derive(Debug, thiserror::Error)]
 pub enum Question {
-    #[error("{value} can be read in more than one way, and the other values do not settle it")]
+    #[error("{value} is ambiguous, and the other values do not resolve it")]
     Ambiguous { value: Witness, choices: Choices },
-    #[error("{first} and {second} are not written in the same way")]
+    #[error("{first} and {second} use different formats")]
     Mixed {
         first: Witness,
         second: Witness,
@@ -35,7 +35,7 @@ pub enum Question {
     NoUnit { value: Witness, data_type: DataType },
 }
 
-/// An option, and those of its values that come into question, each with its meaning.
+/// An option and its candidate values, each with a description.
 #[derive(Debug)]
 pub struct Choices {
     option: &'static str,
@@ -80,7 +80,7 @@ impl Question {
         }
     }
 
-    /// Whether more values may answer it.
+    /// Returns whether further values could resolve the ambiguity.
     pub fn may_pass(&self) -> bool {
         !matches!(self, Self::Mixed { .. })
     }
@@ -88,9 +88,9 @@ impl Question {
     pub fn hint(&self) -> String {
         match self {
             Self::Ambiguous { choices, .. } => choices.to_string(),
-            Self::Mixed { choices, .. } => format!("mend the file, or choose for all rows: {choices}"),
+            Self::Mixed { choices, .. } => format!("fix the file, or choose one format for all rows: {choices}"),
             Self::NoUnit { data_type: DataType::Time, .. } => {
-                "write a time of day as 18:30, or say with --time-unit what the numbers count since midnight".to_owned()
+                "write a time of day as 18:30, or use --time-unit to set the unit of the numbers since midnight".to_owned()
             }
             Self::NoUnit { data_type, .. } => {
                 let choices = Choices::of(&[TimeUnit::Excel, TimeUnit::of_protocol(*data_type)]);
@@ -100,13 +100,15 @@ impl Question {
     }
 }
 
+/// The conventions that are still possible for a column.
 pub struct Evidence<T> {
-    /// The ways in which every value so far can be read.
+    /// The conventions under which every value so far is valid.
     left: Vec<T>,
-    /// Each value that made them fewer, with a way in which it can be read.
+    /// Each value that ruled out a convention, with a convention under which it is valid.
     witnesses: Vec<(T, Witness)>,
 }
 
+/// The outcome of the evidence: one convention, several candidates, or a contradiction.
 pub enum Verdict<T> {
     Only(T),
     Open(Vec<T>),
@@ -121,14 +123,15 @@ impl<T: Convention> Evidence<T> {
         }
     }
 
-    /// `read` gives what a value is in one way. True: that depends on the way.
+    /// Rules out the conventions under which `read` fails for a value. Returns true if the value's meaning depends on
+    /// the convention.
     pub fn see<V: PartialEq>(
         &mut self,
         read: impl Fn(T) -> Option<V>,
         witness: impl Fn() -> Witness,
     ) -> bool {
         let mut readings = T::all().filter_map(|way| Some((way, read(way)?)));
-        // What cannot be read at all is refused with its row.
+        // A value that is invalid under every convention is no evidence. Its row is rejected later.
         let Some((way, first)) = readings.next() else {
             return false;
         };
@@ -155,7 +158,7 @@ impl<T: Convention> Evidence<T> {
     }
 }
 
-/// The only way in which all these columns can be read.
+/// Returns the single convention that is possible for all of these columns, if there is exactly one.
 pub fn agreed<'a, T: Convention>(
     columns: impl Iterator<Item = &'a Evidence<T>> + Clone,
 ) -> Option<T> {

@@ -1,4 +1,4 @@
-//! The decimal mark of a column.
+//! Infers the decimal mark of a column.
 
 use kalam_link::DataType;
 
@@ -8,13 +8,14 @@ use crate::transfer::convert::DecimalMark::{self, Comma, Point};
 use crate::transfer::convert::number::{are_digits, plain_number};
 use crate::transfer::convert::{PointIs, is_integer};
 
+/// The evidence for a column's decimal mark.
 pub struct Marks {
     data_type: DataType,
     point: PointIs,
     pub evidence: Evidence<DecimalMark>,
-    /// The first number like `1.234`.
+    /// The first ambiguous number with a point, such as `1.234`.
     open_point: Option<Witness>,
-    /// The first number like `1,234`.
+    /// The first ambiguous number with a comma, such as `1,234`.
     open_comma: Option<Witness>,
 }
 
@@ -42,7 +43,7 @@ impl Marks {
         open.get_or_insert_with(witness);
     }
 
-    /// None: the point, and that goes without saying.
+    /// Decides the decimal mark. `None` means a point that needs no mention to the user.
     pub fn decide(&self, whole: Option<Whole>) -> Result<Option<DecimalMark>, Question> {
         let is_point_usual = self.point == PointIs::Decimal;
         let is_as_usual = is_point_usual && self.open_comma.is_none();
@@ -50,11 +51,11 @@ impl Marks {
         match self.evidence.verdict() {
             Verdict::Only(Point) => Ok(self.open_comma.as_ref().map(|_| Point)),
             Verdict::Only(Comma) => match &self.open_point {
-                // One stray comma must not make thousands of all other numbers.
+                // One stray comma must not turn the points in all other numbers into thousands separators.
                 Some(value) if is_point_usual => Err(ask(value)),
                 _ => Ok(Some(Comma)),
             },
-            // The rows with a comma are refused.
+            // Keep the point. The rows with a decimal comma are rejected.
             Verdict::Mixed(_) if is_as_usual => Ok(None),
             Verdict::Mixed(question) => Err(question),
             Verdict::Open(_) => {
@@ -71,7 +72,7 @@ impl Marks {
         }
     }
 
-    /// By the other columns, else by the kind of input. None: neither tells.
+    /// Decides by the other columns, else by the input format. Returns `None` if neither is conclusive.
     fn by_the_input(&self, whole: Whole) -> Option<DecimalMark> {
         let is_integer = is_integer(self.data_type);
         match (whole.mark, self.point) {

@@ -1,4 +1,4 @@
-//! What the numbers in a column of times count.
+//! Infers the unit of the numbers in a date or time column.
 
 use kalam_link::DataType;
 
@@ -8,13 +8,15 @@ use crate::transfer::convert::{Convention as _, Count, Origin, Size, TimeUnit};
 use crate::transfer::input_options::word_for;
 use crate::transfer::notices::Notes;
 
+/// The evidence for the unit of a column's numeric times.
 pub struct Units {
     data_type: DataType,
-    /// Then a number of no unit is a fault of its row, not of the column.
+    /// Whether the column also has dates or times as text. If so, a number without a clear unit rejects only its row,
+    /// not the whole import.
     pub has_written_times: bool,
-    /// The first number of each size.
+    /// The first number of each magnitude.
     sizes: Vec<(Size, Witness)>,
-    /// As long as all numbers may come from an export.
+    /// Whether all numbers so far could come from a KalamDB export.
     may_be_export: bool,
 }
 
@@ -39,7 +41,7 @@ impl Units {
         }
     }
 
-    /// Says what it takes. None: there are no numbers, or they are refused.
+    /// Decides the unit and prints it. Returns `None` if there are no numbers or they are to be rejected.
     pub fn decide(
         &mut self,
         whole: Option<Whole>,
@@ -55,7 +57,7 @@ impl Units {
         let units: Vec<_> = self.units().collect();
         let no_count = match units[..] {
             [] => self.first(Size::Excel).or(self.first(Size::NoCount)),
-            // Excel's days before 1982 pass for days since 1970.
+            // Excel serial dates before 1982 look like days since 1970.
             [(TimeUnit::Days, _)] => self.first(Size::Excel),
             _ => None,
         };
@@ -76,11 +78,12 @@ impl Units {
             ([(unit, _)], _) if *unit == usual => return Ok(Some(usual)),
             ([(unit, _)], _) => {
                 notes.note(format_args!("{column}: {}", unit.form()));
-                // The rows of a pipe are stored so: microseconds must not win later.
+                // Rows from a pipe are now stored with this unit, so the decision must not change to microseconds
+                // later.
                 self.may_be_export = false;
                 return Ok(Some(*unit));
             }
-            // An export that has times in the first months of 1970 beside others.
+            // This is an export that has times in early 1970 as well as later ones.
             ([first, second, ..], _)
                 if self.may_be_export && self.first(Size::Of(usual)).is_some() =>
             {
@@ -98,7 +101,7 @@ impl Units {
             "1970"
         };
         notes.warn(format_args!(
-            "{column}: {doubtful} is read as {} since {start}; --time-unit names another unit, such as excel",
+            "{column}: {doubtful} is read as {} since {start}; use --time-unit to choose another unit, such as excel",
             word_for(&usual)
         ));
         Ok(Some(usual))

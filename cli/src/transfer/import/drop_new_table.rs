@@ -5,10 +5,10 @@ use kalam_link::Client;
 
 use crate::transfer::notices::Notes;
 
-/// The name of the table that this run created, for as long as a failure should drop it.
+/// The name of the table that this run created, while a failure should still drop it.
 pub type NewTable = Option<String>;
 
-/// Only warns if the table cannot be dropped, because the import's own error matters more.
+/// Drops the table. A failure is only a warning, because the import's own error matters more.
 pub async fn drop_table(name: &str, client: &Client, bar: &ProgressBar) {
     let mut notes = Notes::new(bar.clone());
     match client.query(format!("DROP TABLE {name}"), &[]).await {

@@ -1,4 +1,5 @@
-//! What comes before the first row is sent: the survey of the input, the table, and the state to begin with.
+//! Prepares an import before the first row is sent: infers the input's format, loads or creates the table, and sets up
+//! the state.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -21,14 +22,15 @@ use crate::transfer::state_file::{self, Plan, State, now_ms};
 use crate::transfer::target_table::{Table, table_name};
 
 const SPINNER_STEP: Duration = Duration::from_millis(200);
-// How long a server remembers request ids unless its settings say otherwise.
+// The server's default retention of request ids.
 const REQUEST_HOURS: u64 = 24;
 
+/// An import that is ready to send its first batch.
 pub struct Begun {
     pub source: Source,
     pub table: Table,
     pub state: State,
-    /// None: the input is a pipe.
+    /// The path of the state file, or `None` if the input is a pipe.
     pub state_path: Option<PathBuf>,
 }
 
@@ -70,7 +72,8 @@ pub async fn begin(
         });
     };
     if state.plan.reading.is_none() {
-        // Any options go: they may be needed to answer a question that was not asked then.
+        // The state file comes from an older version. Accept any reading options, because this version may need them to
+        // resolve an ambiguity that the older one ignored.
         plan.reading = None;
         for converter in &mut source.columns.converters {
             converter.keeps_numbers = true;
@@ -86,7 +89,7 @@ pub async fn begin(
     })
 }
 
-/// None: the import is a new one.
+/// Returns the state to resume from, or `None` for a new import.
 fn state_to_resume(
     args: &Args,
     table: &str,
@@ -114,7 +117,7 @@ fn state_to_resume(
             false,
         ) => {
             notes.warn(format_args!(
-                "{source_name} has changed since an import of it was broken off ({rows} rows are in, up to line {last_line}): this one begins anew"
+                "{source_name} has changed since its import was interrupted ({rows} rows were imported, up to line {last_line}); starting over"
             ));
             Ok(None)
         }
@@ -132,7 +135,7 @@ async fn into_table(
     let table = Table::load(client, name)
         .await
         .map_err(with_hint_to_create)?;
-    // Fails before a long survey does.
+    // Check `--on-conflict` before the potentially long inference pass.
     table.conflict_clause(&[], args.sending.on_conflict)?;
     let mapping = Mapping::new(&table.columns, table.choose(&args.columns)?);
     let step_rows = Some(args.sending.batch_rows as usize);
@@ -149,7 +152,7 @@ fn with_hint_to_create(mut failure: Error) -> Error {
     {
         error
             .hint
-            .get_or_insert_with(|| "--create makes it from the file".into());
+            .get_or_insert_with(|| "use --create to create it from the file".into());
     }
     failure
 }
@@ -178,7 +181,7 @@ async fn into_new_table(
     Ok((source, Table::load(client, name).await?))
 }
 
-/// Not for standard input, where it would write over what somebody types.
+/// Returns the spinner. It is hidden for standard input, where it would overwrite what the user types.
 fn spinner(input: &Input, notes: &Notes) -> ProgressBar {
     match input.place {
         Place::Standard => ProgressBar::hidden(),
@@ -186,7 +189,8 @@ fn spinner(input: &Input, notes: &Notes) -> ProgressBar {
     }
 }
 
-/// After Ctrl-C nobody waits for the thread: it may hang on an input that says nothing more.
+/// Runs blocking work on a detached thread. After Ctrl-C the thread is abandoned, because it may block forever on an
+/// idle pipe.
 async fn on_own_thread<T: Send + 'static>(
     spinner: ProgressBar,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
@@ -225,7 +229,8 @@ fn plan(args: &Args, source: &Source, table: &Table, input: state_file::Input) -
     }
 }
 
-/// Only administrators see the setting; for others the usual one counts.
+/// Returns whether the server may have expired the request ids of the interrupted run. Only administrators can read the
+/// retention setting, so the default is assumed for other users.
 async fn are_ids_forgotten(state: &State, client: &Client) -> bool {
     let sql = "SELECT value FROM system.settings WHERE name = 'retention.request_hours'";
     let answer = client.query(sql, &[]).await.ok();

@@ -1,4 +1,4 @@
-//! The rows of CSV and TSV. The first lines show the delimiter and the header.
+//! Reads CSV and TSV. The delimiter and the header are detected from the first lines.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -21,20 +21,21 @@ use crate::transfer::rejection::Refusal;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
+/// A reader for CSV and TSV.
 pub struct Delimited {
     records: Replay,
     decoder: Decoder,
     dialect: Dialect,
     options: CsvOptions,
     names: Vec<String>,
-    /// The rows begin after it.
+    /// The line of the header. The data starts after it.
     header_line: u64,
-    /// How many fields a row may have: delimiters at the ends of lines make empty ones.
+    /// The valid number of fields per row. It is a range because trailing delimiters add empty fields.
     widths: RangeInclusive<usize>,
     length: Option<u64>,
-    /// The first line that looks as `kalam export --excel` writes formulas.
+    /// The first line that seems to have a formula escaped by `kalam export --excel`.
     guarded_line: Option<u64>,
-    /// Of the row that was read last.
+    /// The text of the last row read.
     text: String,
 }
 
@@ -48,7 +49,7 @@ pub fn open(input: &Input, expected: Expected<'_>, notes: &mut Notes) -> Result<
             .map_err(|source| input.unreadable(source))?;
         Top::best(head, input, expected)
     };
-    // A pipe may take its time: no more than the first row is waited for if that is enough.
+    // A pipe can be slow, so wait only for the first row if that is conclusive.
     let mut top = look(if input.csv.no_header { 1 } else { 2 })?;
     let is_even = top
         .rows
@@ -78,19 +79,19 @@ pub fn open(input: &Input, expected: Expected<'_>, notes: &mut Notes) -> Result<
     })
 }
 
-/// The first record is broken, or there is none.
+/// Returns the reason why there are no rows: the first record is malformed, or the input is empty.
 fn why_no_row(text: Text, layout: Layout, input: &Input) -> Error {
     let name = input.place.to_string();
     let first = layout.cut(text.bytes.into_stream(), name.clone())();
     first.err().unwrap_or(Error::Empty { name })
 }
 
-/// A way to cut the input into records.
+/// One candidate way to split the input into records and fields.
 #[derive(Clone, Copy)]
 struct Layout {
     dialect: Dialect,
     line_end: LineEnd,
-    /// So many lines at the top are no CSV.
+    /// Number of leading lines that are not CSV.
     skipped: u64,
 }
 
@@ -108,7 +109,7 @@ impl Layout {
     }
 }
 
-/// The first rows, cut in one way.
+/// The first rows of the input, parsed with one layout.
 struct Top {
     layout: Layout,
     rows: Vec<TopRow>,
@@ -116,7 +117,7 @@ struct Top {
 }
 
 impl Top {
-    /// Of those that fit equally well, the most usual.
+    /// Returns the layout that fits best. Ties go to the most common delimiter.
     fn best(head: &[u8], input: &Input, expected: Expected<'_>) -> Result<Self, Error> {
         let declared = declared_delimiter(head).filter(|_| !input.csv.no_header);
         let skipped = input
@@ -127,7 +128,7 @@ impl Top {
         let usual = input.csv.delimiter_byte(input.format);
         let delimiters = match input.csv.delimiter.or(declared) {
             Some(delimiter) => vec![delimiter as u8],
-            // Whole lines would always fit.
+            // With a single column, any delimiter that does not occur would fit, so use the default.
             None if input.csv.no_header && expected.names().len() == 1 => vec![usual],
             None => std::iter::once(usual)
                 .chain(DELIMITERS.into_iter().filter(|other| *other != usual))
@@ -159,7 +160,7 @@ impl Top {
         });
         let mut tops: Vec<Self> = tops.collect();
         tops.sort_by_key(|top| Reverse(top.rank()));
-        // Neither a header nor a table tells how many fields there are.
+        // Without a header or a table, the number of fields is unknown and a tie cannot be broken.
         if input.csv.no_header
             && expected.names().is_empty()
             && let [first, second, ..] = &tops[..]
@@ -174,7 +175,7 @@ impl Top {
         Ok(tops.swap_remove(0))
     }
 
-    /// How well it fits, and how wide its header is. None: not at all.
+    /// Returns the layout's score and its header's width, or `None` if it does not fit at all.
     fn rank(&self) -> Option<(usize, usize)> {
         let found = self.header.filter(|found| found.fit > 0)?;
         Some((found.fit, self.rows[found.place].width()))
@@ -187,7 +188,7 @@ impl Top {
             let fields: Result<_, _> = fields
                 .map(|field| field.map(|field| field.text.into_owned()))
                 .collect();
-            // A title need not be CSV.
+            // A title line does not have to be valid CSV.
             TopRow {
                 line,
                 fields: fields.unwrap_or_else(|_| vec![text]),
@@ -205,7 +206,7 @@ impl Top {
         }
     }
 
-    /// Whether a space follows each delimiter of the header.
+    /// Returns whether every delimiter in the header is followed by a space.
     fn has_spaces_in_header(&self, head: &[u8]) -> bool {
         let Some(header) = self.header.map(|found| &self.rows[found.place]) else {
             return false;
@@ -221,8 +222,8 @@ impl Top {
         pairs.peek().is_some() && pairs.all(|pair| pair[1] == b' ')
     }
 
-    /// One row with a field too many is most likely shifted, even if that field is empty. So rows may have another width
-    /// than the header only if the first ones agree on it.
+    /// Returns the valid number of fields per row. A single row with an extra field is probably shifted, even if that
+    /// field is empty. Rows may therefore be wider than the header only if the first rows all are.
     fn widths(&self, names: &[String], header_line: u64) -> RangeInclusive<usize> {
         let named = names
             .iter()
@@ -240,13 +241,14 @@ impl Top {
     }
 }
 
-/// Up to the first fault, which may be nothing but the end of the head. A true one is met again with the rows.
+/// Returns the records up to the first error, which may just be the end of the buffered head. A real error is reported
+/// later, when the rows are read.
 fn records_of_head(head: &[u8], layout: Layout) -> impl Iterator<Item = Record> {
     let mut next = layout.cut(head, String::new());
     std::iter::from_fn(move || next().ok()?)
 }
 
-/// By a first line such as `sep=;`, which is meant for Excel.
+/// Returns the delimiter from an Excel-style first line such as `sep=;`.
 fn declared_delimiter(head: &[u8]) -> Option<char> {
     let line = head.split(|byte| matches!(byte, b'\r' | b'\n')).next()?;
     let line = str::from_utf8(line).ok()?.trim_matches('"');
@@ -261,7 +263,7 @@ impl Reader for Delimited {
             };
             let line = record.line;
             let decoded = self.decoder.decode(record, &mut self.text);
-            // An empty line is a NULL only where a row has one column.
+            // An empty line means NULL only if the input has a single column.
             if line > self.header_line && (!self.text.is_empty() || self.names.len() == 1) {
                 break (line, decoded);
             }
@@ -282,7 +284,7 @@ impl Reader for Delimited {
         self.decoder.settle(notes)?;
         if let Some(line) = self.guarded_line {
             notes.note(format_args!(
-                "line {line} has an apostrophe before what looks like a formula, which is kept; --excel takes it off"
+                "line {line} has an apostrophe before what looks like a formula, which is kept; use --excel to remove it"
             ));
         }
         self.records.rewind()
@@ -299,7 +301,7 @@ impl Reader for Delimited {
     fn outline(&self) -> Outline {
         let point = match (self.options.delimiter, self.dialect.delimiter) {
             (Some(_), _) | (_, b',') => PointIs::Decimal,
-            // Spreadsheets write semicolons where the comma is the decimal mark.
+            // Spreadsheets use semicolons in locales that have a decimal comma.
             (None, b';') => PointIs::Unknown,
             (None, _) => PointIs::LikelyDecimal,
         };

@@ -1,5 +1,7 @@
-//! Records as text. An input that does not say its encoding is UTF-8, or Windows-1252 if none of its letters beyond ASCII
-//! is UTF-8 and they look Western. Any other encoding has to be named.
+//! Detects an input's encoding and decodes its records.
+//!
+//! Without a byte order mark or `--encoding`, the input is read as UTF-8. If none of its non-ASCII text is valid UTF-8
+//! and it looks Western European, it is read as Windows-1252. Any other encoding must be specified.
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, MACINTOSH, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
@@ -10,16 +12,17 @@ use crate::transfer::notices::{Notes, excerpt};
 use crate::transfer::rejection::Refusal;
 
 const SAMPLE_BYTES_MAX: usize = 64 << 10;
-// The detector takes its expectation from a country. A few Western names alone would leave it to chance.
+// The detector takes a top-level domain as a hint. Without one, a few Western names would give a random result.
 const WESTERN_COUNTRY: &[u8] = b"fr";
 const SIGNS_IN_WORDS: &str = "’´–—…·×\u{a0}\u{ad}";
 
+/// The state of encoding detection.
 pub enum Decoder {
-    /// The records come in UTF-8, made from this encoding.
+    /// The encoding is known, and the records have already been transcoded to UTF-8.
     Known(&'static Encoding),
-    /// Nothing but ASCII so far.
+    /// Only ASCII has been seen so far.
     Ascii,
-    /// These records, the first on this line, are no UTF-8.
+    /// A sample of records that are not UTF-8, and the line of the first one.
     Other {
         line: u64,
         sample: Vec<u8>,
@@ -32,7 +35,7 @@ impl Decoder {
         encoding.map_or(Self::Ascii, Self::Known)
     }
 
-    /// Puts the record into `text`, as well as it can also if it is refused.
+    /// Decodes a record into `text`. Even a rejected record is decoded as far as possible, for the error report.
     pub fn decode(&mut self, record: Record, text: &mut String) -> Result<(), Refusal> {
         let bytes = match String::from_utf8(record.bytes) {
             Ok(valid) => {
@@ -67,7 +70,7 @@ impl Decoder {
     fn check(&mut self, text: &str) -> Result<(), Refusal> {
         match self {
             Self::Ascii | Self::Other { .. } if !text.is_ascii() => *self = Self::Known(UTF_8),
-            // Only Unicode has this character: otherwise it stands for bytes that meant nothing.
+            // Only Unicode encodings can contain U+FFFD. In any other encoding it marks invalid bytes.
             Self::Known(encoding)
                 if ![UTF_8, UTF_16LE, UTF_16BE].contains(encoding)
                     && text.contains(char::REPLACEMENT_CHARACTER) =>
@@ -81,7 +84,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// Decides by the records so far.
+    /// Decides on the encoding from the records seen so far.
     pub fn settle(&mut self, notes: &mut Notes) -> Result<(), Error> {
         let Self::Other { line, sample } = self else {
             return Ok(());
@@ -100,7 +103,7 @@ impl Decoder {
             )
         };
         if !agrees(guess(Some(WESTERN_COUNTRY))) || is_garbled(&text) {
-            // The detector does not know that of old Macs, in which their Excel saves.
+            // The detector does not know Mac Roman, which Excel uses on old Macs.
             let likely = if agrees(likely) { MACINTOSH } else { likely };
             return Err(Error::OtherEncoding {
                 line,
@@ -113,9 +116,9 @@ impl Decoder {
             first_word(WINDOWS_1252)
         );
         match agrees(likely) {
-            true => notes.note(format_args!("{taken}; --encoding names another")),
+            true => notes.note(format_args!("{taken}; use --encoding to override")),
             false => notes.warn(format_args!(
-                "{taken}; if its letters are wrong, try --encoding {}",
+                "{taken}; if characters look wrong, try --encoding {}",
                 likely.name()
             )),
         }
@@ -129,7 +132,8 @@ fn accented_words(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_ascii())
 }
 
-/// Whether more than a third of the words with accents are such as no Western language has: `Èâàí`, `Wa³êsa`, `cafŽ`.
+/// Returns whether more than a third of the accented words are implausible in any Western language, such as `Èâàí`,
+/// `Wa³êsa` or `cafŽ`.
 fn is_garbled(text: &str) -> bool {
     let is_odd = |word: &&str| {
         let letters: Vec<char> = word.chars().collect();
@@ -150,7 +154,7 @@ fn is_garbled(text: &str) -> bool {
     3 * accented_words(text).filter(is_odd).count() > accented_words(text).count()
 }
 
-/// For a first look, at which nothing is refused.
+/// Decodes bytes without ever failing, for header detection.
 pub fn leniently(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).unwrap_or_else(|error| read_as(WINDOWS_1252, error.as_bytes()))
 }

@@ -1,4 +1,4 @@
-//! Which of the first rows of a table is its header, with titles and remarks perhaps above it.
+//! Finds the header among the first rows, which may start with titles or comments.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -8,12 +8,12 @@ use crate::transfer::column_names::folded;
 use crate::transfer::error::Error;
 use crate::transfer::notices::{Notes, excerpt};
 
-/// Among so many rows it is looked for.
+/// Number of rows that are searched for the header.
 pub const ROWS_MAX: usize = 50;
-/// As many as Excel has.
+/// The maximum number of columns in Excel.
 pub const COLUMNS_MAX: usize = 16_384;
 
-/// One of the first rows that are not blank.
+/// One of the first non-blank rows.
 #[derive(Clone)]
 pub struct TopRow {
     pub line: u64,
@@ -28,7 +28,7 @@ impl TopRow {
             .filter(|field| !field.is_empty())
     }
 
-    /// Fields up to the last that is filled.
+    /// Returns the number of fields up to the last non-empty one.
     pub fn width(&self) -> usize {
         let last = self
             .fields
@@ -38,14 +38,14 @@ impl TopRow {
     }
 }
 
-/// The header, or without one the first row.
+/// The detected header, or the first row if the input has no header.
 #[derive(Clone, Copy)]
 pub struct Found {
-    /// Among the rows.
+    /// The header's index among the first rows.
     pub place: usize,
-    /// More for the better of two ways to cut the same text into fields.
+    /// A score for comparing layouts of the same text. Higher is better.
     pub fit: usize,
-    /// No later row and no other delimiter would be taken instead.
+    /// Whether no later row and no other delimiter could be a better match.
     pub is_certain: bool,
 }
 
@@ -69,13 +69,13 @@ pub fn find(rows: &[TopRow], input: &Input, expected: Expected<'_>) -> Option<Fo
     by_names(candidates, &names)
 }
 
-/// The first row with most of the names.
+/// Finds the first row that contains the most column names.
 fn by_names(rows: &[TopRow], names: &[String]) -> Option<Found> {
     let names: HashSet<String> = names.iter().map(|name| folded(name)).collect();
     let rate = |(place, row): (usize, &TopRow)| {
         let own: HashSet<String> = row.filled().map(folded).collect();
         let fit = own.intersection(&names).count();
-        // One name among other words may as well be a value.
+        // A single matching name among other words could just be a value.
         let fit_min = if place == 0 { 1 } else { own.len().clamp(1, 2) };
         let is_certain = fit == names.len() || (fit > 1 && fit == row.fields.len());
         (fit >= fit_min).then_some(Found {
@@ -88,14 +88,15 @@ fn by_names(rows: &[TopRow], names: &[String]) -> Option<Found> {
     rated.min_by_key(|found| Reverse(found.fit))
 }
 
-/// The first row that fills most of the usual width, unless it begins with a number: then the rows have begun above it.
+/// Finds the first row that fills most of the typical width. If that row starts with a number, it is data, and the
+/// first row is used instead.
 fn by_shape(candidates: &[TopRow], rows: &[TopRow]) -> Found {
     let median = |measure: fn(&TopRow) -> usize| {
         let mut all: Vec<usize> = rows.iter().map(measure).collect();
         *all.select_nth_unstable(rows.len() / 2).1
     };
     let usual = median(|row| row.filled().count());
-    // Rows may end with a delimiter that the header lacks.
+    // Data rows may have a trailing delimiter that the header lacks.
     let fields_min = median(|row| row.width().max(row.fields.len() - 1));
     let is_full = |row: &TopRow| {
         let filled = row.filled().count();
@@ -122,7 +123,7 @@ fn by_shape(candidates: &[TopRow], rows: &[TopRow]) -> Found {
     }
 }
 
-/// The names of the columns, and the line after which the rows begin. Says what is passed over.
+/// Returns the column names and the line after which the data starts. Prints a note about any skipped lines.
 pub fn take(
     rows: &[TopRow],
     input: &Input,
@@ -162,7 +163,7 @@ pub fn take(
     }
     if found.place > 0 {
         notes.note(format_args!(
-            "line {} is the header, and what stands above it is left out ('{shown}'); --skip-lines says otherwise",
+            "line {} is the header, and the lines above it are skipped ('{shown}'); use --skip-lines to override",
             header.line
         ));
     }

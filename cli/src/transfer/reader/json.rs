@@ -1,4 +1,4 @@
-//! The rows of JSON: one a line, or the elements of an array. The keys of all objects are the columns.
+//! Reads NDJSON and JSON arrays. The columns are the union of all objects' keys.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -22,20 +22,21 @@ use crate::transfer::line_reader::{LineEnd, Lines, RECORD_BYTES_MAX, Record};
 use crate::transfer::notices::Notes;
 use crate::transfer::rejection::Refusal;
 
-// Ten times the columns of the widest table.
+// Ten times the maximum number of columns in a table.
 const KEYS_MAX: usize = 10_000;
-/// An input without a row in so many lines has another format.
+/// An input without a valid row in this many lines is assumed to have another format.
 const LINES_BEFORE_ROW_MAX: u64 = 400_000;
 
+/// A reader for NDJSON and JSON arrays.
 pub struct JsonRows {
     records: Replay,
     decoder: Decoder,
     keys: Keys,
-    /// The columns of a row that is an array.
+    /// The column names for rows that are arrays.
     in_order: Vec<String>,
     name: String,
     length: Option<u64>,
-    /// Of the row that was read last.
+    /// The text of the last row read.
     text: String,
 }
 
@@ -75,7 +76,8 @@ pub fn open(input: &Input, expected: Expected<'_>) -> Result<JsonRows, Error> {
     })
 }
 
-/// Whether what should be lines is an array of objects. A line that is an array begins so only for a JSON column.
+/// Returns whether supposed NDJSON is really one array of objects. An NDJSON row can start with `[{` only if the first
+/// column is JSON.
 fn is_one_array(head: &[u8], expected: Expected<'_>) -> bool {
     let Some(rest) = head.strip_prefix(b"[") else {
         return false;
@@ -86,7 +88,7 @@ fn is_one_array(head: &[u8], expected: Expected<'_>) -> bool {
         || (rest.trim_ascii_start().starts_with(b"{") && !may_be_row)
 }
 
-/// The next line that is not blank.
+/// Reads the next non-blank line.
 fn next_line(lines: &mut Lines<Stream>) -> Result<Option<Record>, Error> {
     let mut bytes = Vec::new();
     while lines.append_to(&mut bytes)? {
@@ -97,7 +99,7 @@ fn next_line(lines: &mut Lines<Stream>) -> Result<Option<Record>, Error> {
                 bytes_max: RECORD_BYTES_MAX,
             });
         }
-        // A byte order mark, where one file was appended to another.
+        // Concatenated files can have a byte order mark in the middle.
         let text = bytes
             .strip_prefix(b"\xef\xbb\xbf")
             .unwrap_or(&bytes)
@@ -198,7 +200,7 @@ fn cell(json: &str) -> Result<Cell<'_>, serde_json::Error> {
     })
 }
 
-/// In the order in which they were first met.
+/// The object keys, in order of first appearance.
 #[derive(Default)]
 struct Keys {
     names: Vec<String>,
@@ -207,7 +209,8 @@ struct Keys {
 }
 
 impl Keys {
-    /// `likely` is its place if all objects are alike.
+    /// Returns a key's index, adding the key if it is new. `likely` is the index that it has if all objects have the
+    /// same shape.
     fn place(&mut self, key: &str, likely: usize) -> usize {
         if self.names.get(likely).is_some_and(|name| name == key) {
             return likely;
@@ -226,11 +229,11 @@ impl Keys {
     }
 }
 
-/// Copied only if it has escapes.
+/// A JSON string that borrows from the input unless it contains escapes.
 #[derive(Deserialize)]
 struct JsonString<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// Reads an object in its own order, with the keys that it has twice.
+/// A visitor that reads an object's entries in order, including duplicate keys.
 struct Entries;
 
 impl<'a> Visitor<'a> for Entries {

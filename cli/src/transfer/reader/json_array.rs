@@ -1,5 +1,6 @@
-//! The objects of a JSON array one after the other, without the whole array in memory. Only their brackets are looked at
-//! here, so that one malformed object does not end the import.
+//! Streams the elements of a JSON array without loading the whole array.
+//!
+//! It only matches brackets and does not parse the elements, so that one malformed object does not abort the import.
 
 use std::io::BufRead;
 
@@ -7,12 +8,12 @@ use crate::transfer::error::Error;
 use crate::transfer::line_reader::{RECORD_BYTES_MAX, Record};
 use crate::transfer::notices::excerpt;
 
-/// Also takes objects that follow each other without an array, as `jq` writes them.
+/// A reader of array elements. It also accepts a sequence of objects without an enclosing array, as `jq` writes them.
 pub struct Elements<R> {
     input: R,
     name: String,
     line: u64,
-    /// The line of the array that is open.
+    /// The line on which the currently open array started.
     array_line: Option<u64>,
 }
 
@@ -96,7 +97,7 @@ impl<R: BufRead> Elements<R> {
     }
 }
 
-/// A JSON column keeps the text of its values, of which the indentation of the file is no part.
+/// Removes the file's indentation from an element, because a JSON column stores its text verbatim.
 fn on_one_line(bytes: Vec<u8>) -> Vec<u8> {
     let mut strings = Strings::Outside;
     let mut kept = Vec::with_capacity(bytes.len());
@@ -105,7 +106,7 @@ fn on_one_line(bytes: Vec<u8>) -> Vec<u8> {
     for byte in bytes {
         let is_space = strings.is_outside_after(byte) && byte.is_ascii_whitespace();
         if !is_space {
-            // `1 2` must not become a number.
+            // Keep a space between two tokens, so that `1 2` does not become `12`.
             if follows_space && !is_punctuation(&byte) && !kept.last().is_some_and(is_punctuation) {
                 kept.push(b' ');
             }
@@ -116,7 +117,7 @@ fn on_one_line(bytes: Vec<u8>) -> Vec<u8> {
     kept
 }
 
-/// Where a byte of JSON stands with regard to strings.
+/// Tracks whether a byte of JSON is inside a string.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Strings {
     Outside,

@@ -1,4 +1,4 @@
-//! The rows of a Parquet file, with the types that it has for them.
+//! Reads the typed rows of a Parquet file.
 
 mod file;
 mod segment;
@@ -21,26 +21,28 @@ use crate::transfer::notices::Notes;
 use crate::transfer::rejection::Refusal;
 use crate::transfer::value_encoding::{self, Plain};
 
+/// A reader for Parquet files.
 pub struct ParquetRows {
     file: ParquetFile,
     names: Vec<String>,
-    /// Those that are expected; the others are not read.
+    /// The columns that are imported. The others are not read.
     columns: Vec<Column>,
     batches: ParquetRecordBatchReader,
     batch: Vec<Plain>,
-    /// The rows of `batch` that are not read yet.
+    /// The indexes of the unread rows in `batch`.
     unread: std::ops::Range<usize>,
     number: u64,
-    /// The row that was read last, as a JSON array.
+    /// The last row read, as a JSON array.
     text: String,
 }
 
+/// One imported column of the file.
 struct Column {
-    /// In the file.
+    /// The column's index in the file.
     place: usize,
     data_type: DataType,
     has_nanoseconds: bool,
-    /// An INT96 column is read a second time, as nanoseconds.
+    /// A second reader for an INT96 column, which reads it as nanoseconds.
     int96: Option<ParquetRecordBatchReader>,
 }
 
@@ -123,7 +125,7 @@ impl Column {
         })
     }
 
-    /// Must be called once for each batch, in order.
+    /// Converts one batch of the column. Must be called once for each batch, in order.
     fn convert(&mut self, array: &ArrayRef) -> Result<Plain, Error> {
         let mut plain = Plain::of(array, self.data_type)?;
         if let Some(batch) = self.int96.as_mut().and_then(Iterator::next) {
@@ -135,7 +137,7 @@ impl Column {
 }
 
 impl ParquetRows {
-    /// The place of the next row in `batch`.
+    /// Returns the index of the next row in `batch`, loading the next batch if needed.
     fn advance(&mut self) -> Result<Option<usize>, Error> {
         while self.unread.is_empty() {
             let Some(batch) = self.batches.next() else {

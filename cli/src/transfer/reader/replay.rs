@@ -1,4 +1,4 @@
-//! Records that can be read again: a file is opened once more, and what came from a pipe is held in a temporary file.
+//! Makes an input's records rewindable: a file is reopened, and a pipe is spooled to a temporary file.
 
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
@@ -14,25 +14,27 @@ const HELD_BYTES_MAX: u64 = 1 << 30;
 
 pub type Records = Box<dyn Iterator<Item = Result<Record, Error>> + Send>;
 
-/// What `next` gives, up to its first `None`.
+/// Turns a function into an iterator that ends at the first `None`.
 pub fn records_from(
     mut next: impl FnMut() -> Result<Option<Record>, Error> + Send + 'static,
 ) -> Records {
     Box::new(std::iter::from_fn(move || next().transpose()).fuse())
 }
 
+/// A rewindable stream of records.
 pub struct Replay {
     records: Records,
     way_back: WayBack,
 }
 
+/// The way in which a stream is rewound.
 enum WayBack {
     Reopen(Box<dyn Fn() -> Result<Records, Error> + Send>),
     Hold(Held),
 }
 
 impl Replay {
-    /// `text` is `input`, opened; `cut` makes records of it.
+    /// Creates a stream over `text`, which is the opened `input`. `cut` splits its bytes into records.
     pub fn new(
         input: &Input,
         text: Text,
@@ -77,9 +79,9 @@ impl Replay {
     }
 }
 
-/// Records that are written once and read any number of times.
+/// A buffer of records that are written once and can be read repeatedly. It spills to a temporary file.
 pub struct Held {
-    /// Stands at the first unread record, or at its end.
+    /// The storage, positioned at the first unread record or at the end.
     file: BufWriter<BufferedReads>,
     bytes: u64,
     records: u64,
@@ -99,7 +101,7 @@ impl Default for Held {
 }
 
 impl Held {
-    /// Only while none is unread.
+    /// Appends a record. All earlier records must have been read.
     pub fn push(&mut self, record: &Record) -> Result<(), Error> {
         let (line, length) = (record.line, record.bytes.len() as u64);
         for part in [
@@ -145,7 +147,7 @@ impl Held {
     }
 }
 
-/// A file that is read through a buffer, and written to when all of it is read.
+/// A file with buffered reads that can also be appended to once it has been read to the end.
 struct BufferedReads(BufReader<SpooledTempFile>);
 
 impl io::Write for BufferedReads {

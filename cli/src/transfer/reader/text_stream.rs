@@ -1,5 +1,5 @@
-//! The bytes of a file or pipe as text: unpacked, without a byte order mark, and in UTF-8 where the encoding is known from
-//! the start.
+//! Opens a file or a pipe as a text stream. It decompresses the bytes, strips a byte order mark, and transcodes to
+//! UTF-8 if the encoding is known up front.
 
 use std::io::{self, BufReader, Chain, Cursor, Read, Seek as _};
 use std::sync::Arc;
@@ -13,26 +13,27 @@ use crate::transfer::error::Error;
 use crate::transfer::file_format::Place;
 
 const READ_BUFFER_BYTES: usize = 256 << 10;
-/// How far one looks ahead for a header.
+/// The maximum number of bytes to read ahead for header detection.
 const HEAD_BYTES_MAX: usize = 1 << 20;
 const SIGNATURE_BYTES: usize = 4;
 const GZIP: &[u8] = b"\x1f\x8b";
 const ZSTD: &[u8] = b"\x28\xb5\x2f\xfd";
 const NO_TEXT: [(&[u8], &str); 4] = [
     (b"PK\x03\x04", "a workbook or a zip archive"),
-    (b"\xd0\xcf\x11\xe0", "a workbook of Excel 97"),
-    (b"\xfd7zX", "packed with xz"),
-    (b"BZh9", "packed with bzip2"),
+    (b"\xd0\xcf\x11\xe0", "an Excel 97 workbook"),
+    (b"\xfd7zX", "compressed with xz"),
+    (b"BZh9", "compressed with bzip2"),
 ];
 
 type Bytes = Box<dyn Read + Send>;
 pub type Stream = BufReader<Chain<Cursor<Vec<u8>>, Bytes>>;
 
+/// An opened text input.
 pub struct Text {
     pub bytes: Lookahead,
-    /// Of the file. None: a pipe.
+    /// The file's length, or `None` for a pipe.
     pub length: Option<u64>,
-    /// The one that is given, or that the first bytes show.
+    /// The encoding from `--encoding` or from the first bytes, if known.
     pub encoding: Option<&'static Encoding>,
 }
 
@@ -76,7 +77,7 @@ fn open_place(place: &Place) -> io::Result<(Bytes, Option<u64>)> {
     if !metadata.is_file() {
         return Ok((Box::new(file), None));
     }
-    // On some systems `/dev/stdin` opens where the last reader stopped.
+    // On some systems, `/dev/stdin` opens at the position where the last reader stopped.
     file.rewind()?;
     Ok((Box::new(file), Some(metadata.len())))
 }
@@ -92,10 +93,10 @@ fn unpacked(mut bytes: Lookahead) -> io::Result<Lookahead> {
     })
 }
 
-/// Bytes whose beginning can be looked at before they are read.
+/// A byte stream whose start can be inspected without consuming it.
 pub struct Lookahead {
     head: Vec<u8>,
-    /// None: it has ended. A terminal says so only once.
+    /// The rest of the stream, or `None` after its end. A terminal reports the end only once.
     rest: Option<Bytes>,
 }
 
@@ -111,7 +112,7 @@ impl Lookahead {
         self.until(|head| head.len() >= SIGNATURE_BYTES)
     }
 
-    /// The beginning, with at least so many lines if there are that many.
+    /// Returns the start of the stream, with at least this many lines if it has them.
     pub fn lines(&mut self, lines: usize) -> io::Result<&[u8]> {
         self.until(|head| {
             let count = |end: u8| head.iter().filter(|byte| **byte == end).take(lines).count();
@@ -119,7 +120,7 @@ impl Lookahead {
         })
     }
 
-    /// Waits for no more of a pipe than is enough.
+    /// Reads ahead until `is_enough` is satisfied, so that it does not wait on a pipe longer than necessary.
     pub fn until(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> io::Result<&[u8]> {
         let mut buffer = vec![0; READ_BUFFER_BYTES];
         while let Some(rest) = &mut self.rest
@@ -140,7 +141,7 @@ impl Lookahead {
     }
 }
 
-/// Counts the bytes that were read.
+/// A reader that counts the bytes read, for the progress bar.
 struct Counted {
     inner: Bytes,
     watch: Arc<Watch>,

@@ -1,5 +1,5 @@
-//! The rows of one sheet of an Excel workbook. The sheet is parsed once, and its rows are held as JSON. Formulas give the
-//! values that were saved with them.
+//! Reads one sheet of an Excel workbook. The sheet is parsed once and its rows are spooled as JSON. A formula yields
+//! the value that was saved with it.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
@@ -17,20 +17,21 @@ use crate::transfer::line_reader::{RECORD_BYTES_MAX, Record};
 use crate::transfer::notices::{Notes, listed};
 use crate::transfer::rejection::Refusal;
 
-// The texts of a workbook are in memory all at once. A full sheet of ten columns has about 400 MB.
+// All strings of a workbook are loaded into memory. A full sheet of ten columns takes about 400 MB.
 const UNPACKED_BYTES_MAX: u64 = 512 << 20;
-/// Excel's number of the first day after the year 9999.
+/// Excel's serial number for the first day after the year 9999.
 const DAYS_MAX: f64 = 2_958_466.0;
 
 type Workbook = Xlsx<BufReader<File>>;
 
+/// A reader for one sheet of a workbook.
 pub struct Sheet {
     input: Input,
     rows: HeldRows,
     names: Vec<String>,
-    /// The rows begin after it.
+    /// The line of the header. The data starts after it.
     header_line: u64,
-    /// The row that was read last, as a JSON array.
+    /// The last row read, as a JSON array.
     text: String,
 }
 
@@ -65,7 +66,7 @@ fn broken(input: &Input, source: XlsxError) -> Error {
     Error::Workbook { name, source }
 }
 
-/// By what the archive says, which is quick, and then by what it holds.
+/// Checks the decompressed size: first the size that the archive declares, which is fast, then the actual size.
 fn is_small_enough(file: &File) -> Result<bool, XlsxError> {
     let mut archive = zip::ZipArchive::new(BufReader::new(file))?;
     if archive.decompressed_size() > Some(UNPACKED_BYTES_MAX.into()) {
@@ -98,18 +99,18 @@ fn choose_sheet(workbook: &Workbook, input: &Input, notes: &mut Notes) -> Result
     if sheets.len() > 1 {
         let (first, sheets) = (&first.name, listed(&sheets));
         notes.note(format_args!(
-            "of the sheets {sheets}, `{first}` is read; --sheet names another"
+            "reading `{first}` of the sheets {sheets}; use --sheet to choose another"
         ));
     }
     Ok(first.name.clone())
 }
 
-/// The rows that have a value.
+/// The non-empty rows of a sheet.
 #[derive(Default)]
 struct HeldRows {
     held: Held,
     top: Vec<TopRow>,
-    /// Of the widest.
+    /// The width of the widest row.
     width: usize,
     last_line: u64,
 }
@@ -141,7 +142,7 @@ impl HeldRows {
             }
             if place >= header::COLUMNS_MAX {
                 return Err(broken(XlsxError::Unexpected(
-                    "a cell lies beyond the last column",
+                    "a cell is beyond the last column",
                 )));
             }
             row.resize(row.len().max(place + 1), Json::Null);
@@ -199,7 +200,7 @@ fn json_of(value: &DataRef<'_>) -> Json {
     }
 }
 
-/// ISO 8601. None: it is neither a date nor a time of day.
+/// Formats an Excel time as ISO 8601. Returns `None` if it is neither a date nor a time of day.
 fn time_text(time: &ExcelDateTime) -> Option<String> {
     let days = time.as_f64();
     let days_max = if time.is_duration() { 1.0 } else { DAYS_MAX };
@@ -244,8 +245,9 @@ impl Reader for Sheet {
             }
         };
         self.input.watch.position.store(line, Ordering::Relaxed);
-        self.text = String::from_utf8(bytes).expect("it was held as JSON");
-        let values: Vec<Json> = serde_json::from_str(&self.text).expect("it was held as JSON");
+        self.text = String::from_utf8(bytes).expect("the row was spooled as JSON");
+        let values: Vec<Json> =
+            serde_json::from_str(&self.text).expect("the row was spooled as JSON");
         let (found, wanted) = (values.len(), self.names.len());
         let cells = values
             .into_iter()

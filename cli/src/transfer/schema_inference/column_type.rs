@@ -1,4 +1,4 @@
-//! The type that holds every value of a column. In doubt it is TEXT, which loses nothing.
+//! Infers the type that can hold every value of a column. When in doubt it chooses TEXT, which loses nothing.
 
 use std::net::Ipv4Addr;
 
@@ -12,31 +12,32 @@ use crate::transfer::convert::{Convention as _, DecimalMark, is_among};
 use crate::transfer::file_format::Format;
 use crate::transfer::reader::Cell;
 
-/// Leaves room for the rows that come later.
+/// The minimum DECIMAL precision, which leaves room for larger values later.
 const PRECISION_MIN: u8 = 18;
-/// The most that the text of a DOUBLE has.
+/// The maximum number of significant digits in a DOUBLE's text.
 const DOUBLE_DIGITS: u8 = 17;
 
+/// The type inferred for a column from the values so far.
 #[derive(Clone, Default)]
 pub struct Guess {
-    /// None: there was no value yet. DOUBLE stands for all numbers.
+    /// The type so far, or `None` before the first value. DOUBLE stands for every numeric type.
     kind: Option<DataType>,
-    /// Of the numbers with a decimal point, and with a decimal comma.
+    /// Digit statistics when the numbers are read with a decimal point and with a decimal comma.
     digits: [Digits; 2],
     /// False while every number came from a text cell of a workbook. Such a column is text.
     has_number: bool,
 }
 
-/// The most that a number has.
+/// The largest digit counts among a column's numbers.
 #[derive(Clone, Copy, Default)]
 struct Digits {
     whole: u8,
     scale: u8,
     exceeds_bigint: bool,
     exceeds_double: bool,
-    /// With an exponent, or not finite.
+    /// Whether any number has an exponent or is not finite.
     has_float: bool,
-    /// There is one that is no number with this mark, or too long for every type.
+    /// Whether any value is invalid with this decimal mark, or too long for every type.
     has_unfit: bool,
 }
 
@@ -61,7 +62,7 @@ impl Guess {
             }
             Cell::Nested(_) => DataType::Json,
             Cell::Typed(Value::Boolean(_)) => DataType::Boolean,
-            // Its row is refused.
+            // The row is rejected later.
             Cell::Failed(_) => return,
             _ => DataType::Text,
         };
@@ -92,7 +93,7 @@ impl Guess {
         self.kind.is_some()
     }
 
-    /// Before the decimal mark is known: DOUBLE stands for all numbers.
+    /// Returns the type before the decimal mark is known, with DOUBLE standing for every numeric type.
     pub fn kind(&self) -> DataType {
         let is_unfit = self
             .digits
@@ -107,8 +108,8 @@ impl Guess {
     }
 }
 
-/// Postcodes, telephone numbers and the like, which would not come back as they were: `01067`, `+4930`, `555 123`, `12E3`,
-/// `10.100.200.250`.
+/// Detects postcodes, phone numbers and similar codes that a numeric type would alter, such as `01067`, `+4930`,
+/// `555 123`, `12E3` and `10.100.200.250`.
 fn is_code(text: &str) -> bool {
     matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..])
         || text.parse::<Ipv4Addr>().is_ok()
@@ -116,7 +117,8 @@ fn is_code(text: &str) -> bool {
         || (text.contains([' ', 'e', 'E']) && !text.contains(['.', ',', '+', '-']))
 }
 
-/// JSON has numbers and booleans of its own, so a string is neither. `2024.1.15` is more likely a version than a date.
+/// Infers the type of a JSON string. JSON has its own numbers and booleans, so a string is neither. `2024.1.15` is more
+/// likely a version than a date.
 fn kind_of_json_string(text: &str) -> DataType {
     match text
         .bytes()
@@ -141,7 +143,7 @@ fn kind_of_time(text: &str) -> Option<DataType> {
     let Some(date) = written.date else {
         return (has_zone == Some(false)).then_some(DataType::Time);
     };
-    // `1.2.10` is rather a version.
+    // `1.2.10` is more likely a version than a date.
     let is_other = date.has_short_year() && date.own_order.is_none() && !text.contains('/');
     date.in_any_order()
         .filter(|_| !is_other)

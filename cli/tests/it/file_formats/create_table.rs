@@ -1,8 +1,8 @@
-//! `--create`: a table that holds the file.
+//! Tests `--create`, which creates a table that can hold the file.
 
 use super::{INVOICES, MEMBERS, Outcome, READINGS, RECIPES, Table, without_header};
 
-/// The lines of the statement that is shown, without quotes.
+/// Asserts the column definitions in the printed CREATE statement, ignoring quotes.
 #[track_caller]
 pub fn assert_columns(outcome: Outcome, expected: &str) {
     let said = outcome.ran.ok().stderr;
@@ -73,7 +73,7 @@ async fn an_open_question_makes_no_table_and_copy_takes_the_answer() {
     let again = table
         .node
         .run(&["import", "in.csv", "--into", "t", "--create"]);
-    assert!(again.stderr.contains("leave out --create"), "{again:?}");
+    assert!(again.stderr.contains("omit --create"), "{again:?}");
 }
 
 #[tokio::test]

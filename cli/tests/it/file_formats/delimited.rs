@@ -1,4 +1,4 @@
-//! CSV and TSV: delimiters, line ends, encodings, headers.
+//! Tests CSV and TSV delimiters, line endings, encodings and headers.
 
 use std::io::Write as _;
 
@@ -98,10 +98,10 @@ async fn other_encodings_have_to_be_named() {
     table
         .import("in.csv", b"id,v\n1,\xff\n2,\xc3\xa9\n")
         .fails_with_rows("2,é\n")
-        .says("line 2: it is not text in UTF-8");
+        .says("line 2: the row is not valid UTF-8");
     table
         .import("in.csv --encoding gbk", b"id,v\n1,\xff\n")
-        .fails("not text in GBK");
+        .fails("not valid GBK");
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn nothing_is_left_out_or_shifted_without_a_word() {
     table
         .import("in.csv", "id,nmae,note\n1,a,b\n")
         .gives("1,,b\n")
-        .says("no such column: `nmae`; the input has nothing for `name`");
+        .says("no such column: `nmae`; the input has no values for `name`");
     table
         .import("in.csv", ",id\n0,1\n")
         .gives("1,,\n")
@@ -145,7 +145,7 @@ async fn nothing_is_left_out_or_shifted_without_a_word() {
         .says("`_id`");
     table
         .import("in.csv", "id,name,Name\n1,a,b\n")
-        .fails("`name` stands twice");
+        .fails("`name` appears twice");
     table
         .import("in.csv", "id,name,note\n1,Doe, Jo,\n2, b ,\n")
         .fails_with_rows("2, b ,\n")

@@ -1,4 +1,4 @@
-//! Exports that a spreadsheet or a lenient import could take for something else.
+//! Tests exports of values that a spreadsheet or a lenient import could misread.
 
 use super::Table;
 
@@ -18,7 +18,9 @@ async fn formulas_stay_text_for_excel_and_come_back_as_they_were() {
         "\u{feff}id,v,n\r\n1,'=1+1,-2.5\r\n2,''@a,'-Infinity\r\n3,\"'tis;=1\",\r\n4,'-1,\r\n"
     );
     table.import("in.csv --excel", &file).gives(rows);
-    table.import("in.csv", &file).says("--excel takes it off");
+    table
+        .import("in.csv", &file)
+        .says("use --excel to remove it");
     let header = table
         .node
         .run(&["-c", r#"\copy (SELECT 1 AS "=a") to stdout (excel)"#])

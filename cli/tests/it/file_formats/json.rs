@@ -1,4 +1,4 @@
-//! JSON, as lines and as an array.
+//! Tests imports of NDJSON and JSON arrays.
 
 use super::{READINGS, RECIPES, Table};
 
@@ -45,7 +45,7 @@ async fn nested_values_go_into_json_columns_and_faults_have_their_line() {
     table
         .import("in.json", RECIPES.replace('\n', "\r"))
         .gives(&[first, second].concat());
-    table.import("in.json", "[1]").fails("is no JSON object");
+    table.import("in.json", "[1]").fails("is not a JSON object");
 }
 
 #[tokio::test]
@@ -76,8 +76,8 @@ async fn the_numbers_of_the_protocol_keep_their_meaning() {
             "[1,1750000000000000,20254]\n[2,172800000000,47482]\n",
         )
         .gives("1,2025-06-15T15:06:40,2025-06-15\n2,1970-01-03T00:00:00,2100-01-01\n")
-        .says("at: '172800000000' in line 2 is read as microseconds")
-        .says("day: '47482' in line 2 is read as days");
+        .says("at: '172800000000' on line 2 is read as microseconds")
+        .says("day: '47482' on line 2 is read as days");
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn pythons_nan_is_a_float_or_a_missing_value() {
     table
         .import("in.jsonl", text)
         .gives(&rows(["", "2"]))
-        .says("n: NaN is stored as NULL (first in line 1)");
+        .says("n: NaN is stored as NULL (first on line 1)");
     for invalid in [
         r#"{"id": 1, "n": Infinity}"#,
         r#"{"id": 1, "word": 1NaN}"#,

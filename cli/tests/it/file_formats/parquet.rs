@@ -42,7 +42,7 @@ async fn int96_timestamps_keep_every_year() {
             include_bytes!("../../samples/parquet/int96-nanoseconds.parquet"),
         )
         .gives("1,1970-01-01T00:00:00.000001Z\n2,1970-01-01T00:00:00.000002Z\n")
-        .says("at: digits below the microsecond are cut (first in line 2)");
+        .says("at: digits below the microsecond are truncated (first on line 2)");
 }
 
 #[tokio::test]

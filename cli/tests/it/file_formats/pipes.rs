@@ -1,4 +1,4 @@
-//! Standard input, which can be read only once and may never end.
+//! Tests imports from standard input, which can be read only once and may never end.
 
 use std::io::Write as _;
 use std::process::{Child, Stdio};
@@ -9,7 +9,7 @@ use crate::pseudo_terminal::PATIENCE;
 
 const COLUMNS: &str = "id INT PRIMARY KEY, day DATE, n DOUBLE, v TEXT";
 
-/// An import whose input stays open.
+/// Starts an import whose standard input stays open.
 fn fed_with(table: &Table, text: &str) -> Child {
     let import = [
         "import",
@@ -79,13 +79,13 @@ async fn rows_that_are_clear_are_stored_while_the_pipe_is_open() {
 #[tokio::test]
 async fn ctrl_c_ends_the_wait_for_a_row_that_settles_a_question() {
     let table = Table::with(COLUMNS);
-    // More than a pipe holds: the import is reading when all is written.
+    // This exceeds the pipe's buffer, so the import must be reading by the time it is all written.
     let mut child = fed_with(
         &table,
         &format!("id,day\n{}", "1,03/04/2024\n".repeat(100_000)),
     );
     let _stays_open = child.stdin.take();
-    // SAFETY: a signal to a child that has not been waited for.
+    // SAFETY: the call only sends a signal, and the child has not been reaped yet.
     unsafe { libc::kill(child.id().cast_signed(), libc::SIGINT) };
     assert_eq!(child.wait().unwrap().code(), Some(130));
     assert_eq!(table.rows(), "");

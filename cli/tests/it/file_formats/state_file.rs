@@ -1,4 +1,4 @@
-//! When a state file stays, and what it is good for.
+//! Tests when an import keeps its state file and how the file is used.
 
 use kalam_link::{Json, SqlRequest, Transport, json};
 
@@ -24,7 +24,7 @@ async fn a_run_that_stored_nothing_leaves_no_state_and_a_mended_file_is_a_new_on
     table
         .import(&arguments, "id,v\n1,a\n2,b\n")
         .gives("1,a\n2,b\n")
-        .says("begins anew");
+        .says("starting over");
     assert!(!state.exists());
 }
 
@@ -63,7 +63,7 @@ async fn a_state_without_options_for_reading_is_resumed_with_the_same_statements
         "--resume",
     ]);
     assert!(
-        ran.stderr.starts_with("imported 2 rows into t, 1 refused"),
+        ran.stderr.starts_with("imported 2 rows into t, 1 rejected"),
         "{ran:?}"
     );
 }

@@ -1,8 +1,8 @@
-//! What a whole column shows about its numbers, dates and units, and what it leaves to the user.
+//! Tests the inference of decimal marks, date orders and time units, and the errors for ambiguous columns.
 
 use super::{Outcome, Table};
 
-/// Imports `values`, which stand apart by `|`, as a column `v`. The outcome has the rows in the same form.
+/// Imports `values`, separated by `|`, into a column `v`. The outcome lists the rows in the same form.
 fn column(
     table: &Table,
     data_type: &str,
@@ -43,11 +43,11 @@ async fn the_decimal_mark_is_seen_from_the_column_or_asked_for() {
         .says("decimal point");
     check("--delimiter ;", ';', "1.234").gives("1.234");
     check("", ';', "7|1.234")
-        .fails("'1.234' in line 3")
+        .fails("'1.234' on line 3")
         .says("--decimal comma");
     check("", ',', "1,234").fails("--decimal point");
     check("", ',', "1.234|2,5").fails("--decimal");
-    check("", ';', "1.5|2,5").fails("'1.5' in line 2 and '2,5' in line 3");
+    check("", ';', "1.5|2,5").fails("'1.5' on line 2 and '2,5' on line 3");
     check("", ',', "1.5|2,5")
         .fails_with_rows("1.5")
         .says("--decimal");
@@ -76,10 +76,10 @@ async fn the_order_of_dates_is_seen_from_the_column_or_asked_for() {
         .says("1930 to 2029");
     check("", "04/04/2024").gives("2024-04-04");
     check("", "03/04/2024")
-        .fails("'03/04/2024' in line 2")
+        .fails("'03/04/2024' on line 2")
         .says("--date-order dmy");
     check("", "24/01/31").fails("--date-order ymd");
-    check("", "13/04/2024|04/13/2024").fails("line 2 and '04/13/2024' in line 3");
+    check("", "13/04/2024|04/13/2024").fails("line 2 and '04/13/2024' on line 3");
     check("--date-order mdy", "03/04/2024|13/04/2024").fails_with_rows("2024-03-04");
     check("", "20240131").fails("--date-order ymd");
     check("--date-order ymd", "20240131").gives("2024-01-31");
@@ -99,13 +99,13 @@ async fn the_unit_of_numbers_is_seen_from_the_column_or_asked_for() {
     check("TIMESTAMP", "", "1750000000000000").gives(time);
     check("TIMESTAMP", "", "1750000000000000001")
         .gives(time)
-        .says("are cut");
+        .says("are truncated");
     check("TIMESTAMP", "", "1750000000|1750000000000")
-        .fails("line 2 and '1750000000000' in line 3")
+        .fails("line 2 and '1750000000000' on line 3")
         .says("--time-unit");
     check("TIMESTAMP", "--time-unit us", "1750000000").gives("1970-01-01T00:29:10");
     check("TIMESTAMP", "--time-unit excel", "45823.6296296296").gives(time);
-    check("TIMESTAMP", "--time-unit s", "1750000000000").fails("does not suit");
+    check("TIMESTAMP", "--time-unit s", "1750000000000").fails("does not match");
     check("DATE", "", "86400000|1749945600000").gives("1970-01-02|2025-06-15");
     check("DATE", "", "20254")
         .gives("2025-06-15")

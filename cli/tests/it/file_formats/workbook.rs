@@ -1,4 +1,4 @@
-//! Workbooks of Excel.
+//! Tests imports of Excel workbooks.
 
 use std::io::{Cursor, Write as _};
 
@@ -9,8 +9,8 @@ use super::Table;
 const COLUMNS: &str = "id INT PRIMARY KEY, name TEXT, at TIMESTAMP, total DECIMAL(8,2)";
 const RELATIONS: &str = "http://schemas.openxmlformats.org/officeDocument/2006/relationships";
 
-/// Sheets `S1`, `S2`, … from lines of cells that stand apart by `|`. A number after `@` is formatted as a date, and
-/// one after `'` is text.
+/// Builds a workbook with sheets `S1`, `S2`, … from lines of cells separated by `|`. A number after `@` is formatted as
+/// a date, and a number after `'` is text.
 fn workbook(sheets: &[&str]) -> Vec<u8> {
     let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
     let mut add = |name: &str, xml: &str| {
@@ -81,7 +81,7 @@ async fn the_first_or_the_named_sheet_gives_what_excel_shows() {
     table
         .import("in.xlsx", &book)
         .gives(rows)
-        .says("`S1` is read");
+        .says("reading `S1`");
     table
         .import("in.xlsx --sheet s2", &book)
         .fails_with_rows("4,,,\n")
@@ -94,7 +94,7 @@ async fn the_first_or_the_named_sheet_gives_what_excel_shows() {
         .fails("--time-unit excel");
     table
         .import("in.xlsx --sheet S4", &book)
-        .fails("it has `S1`, `S2`, `S3`");
+        .fails("its sheets are `S1`, `S2`, `S3`");
     table
         .import("in.xlsx --create --key id", &book)
         .gives(&rows.replace("0.30", "0.3"));
@@ -105,14 +105,18 @@ async fn what_is_no_workbook_or_too_large_is_refused() {
     let table = Table::with(COLUMNS);
     let mut book = workbook(&["id\n1"]);
     table.import("in.csv", &book).fails("--format xlsx");
-    table.import("in.xlsx", "id\n1\n").fails("is no workbook");
-    // The highest byte of the unpacked size in the first entry of the archive's directory.
+    table
+        .import("in.xlsx", "id\n1\n")
+        .fails("is not a readable workbook");
+    // Corrupt the most significant byte of the first entry's uncompressed size in the zip directory.
     let entry = book
         .windows(4)
         .position(|bytes| bytes == b"PK\x01\x02")
         .unwrap();
     book[entry + 27] = 0x7f;
-    table.import("in.xlsx", &book).fails("unpacks to more than");
+    table
+        .import("in.xlsx", &book)
+        .fails("decompresses to more than");
 }
 
 #[tokio::test]

@@ -22,11 +22,13 @@ use crate::transfer::reader::Input;
 
 const BATCH_ROWS: usize = 4096;
 
+/// An open Parquet file and its metadata.
 pub struct ParquetFile {
     pub input: Input,
-    /// Reads INT96 timestamps as microseconds. Nanoseconds, the library's default, overflow outside the years 1677 to 2262.
+    /// Metadata that reads INT96 timestamps as microseconds. Nanoseconds, the library's default, overflow outside the
+    /// years 1677 to 2262.
     metadata: ArrowReaderMetadata,
-    /// Reads them as nanoseconds, which shows whether they have digits below the microsecond.
+    /// Metadata that reads INT96 timestamps as nanoseconds, which reveals digits below the microsecond.
     default_metadata: ArrowReaderMetadata,
 }
 
@@ -59,7 +61,7 @@ impl ParquetFile {
         &self.footer().schema().get_fields()[place]
     }
 
-    /// Whether the column has the legacy timestamps of Spark, Hive and Impala, which count nanoseconds.
+    /// Returns whether a column has the legacy nanosecond timestamps of Spark, Hive and Impala.
     pub fn is_int96(&self, place: usize) -> bool {
         let (column, field) = (
             self.parquet_type(place),
@@ -77,7 +79,7 @@ impl ParquetFile {
         self.read_with(&self.metadata, places)
     }
 
-    /// For [`has_nanoseconds`].
+    /// Reads an INT96 column as nanoseconds, for [`has_nanoseconds`].
     pub fn read_int96(&self, place: usize) -> Result<ParquetRecordBatchReader, Error> {
         self.read_with(&self.default_metadata, vec![place])
     }

@@ -1,5 +1,5 @@
-//! KalamDB's own segments. They store JSON and UUID as text and an EMBEDDING as a plain list, so only the `manifest.json`
-//! in their directory has the exact types.
+//! Recognizes KalamDB's own segment files. They store JSON and UUID as text and an EMBEDDING as a plain list, so the
+//! exact types come from the `manifest.json` in their directory.
 
 use std::io::ErrorKind;
 
@@ -16,13 +16,15 @@ pub const SEQ_COLUMN: &str = "_seq";
 /// Every segment has this key in its footer.
 const CHECKSUMS_KEY: &str = "kalamdb.crc32c";
 
+/// The parts of `manifest.json` that an import needs.
 #[derive(Default, Deserialize)]
 pub struct Manifest {
-    /// Each is a name, a space and a type.
+    /// Column definitions, each a name and a type separated by a space.
     columns: Vec<String>,
     files: Vec<ListedFile>,
 }
 
+/// One segment listed in the manifest.
 #[derive(Deserialize)]
 struct ListedFile {
     file: String,
@@ -35,7 +37,7 @@ pub fn is_segment(file: &ParquetFile) -> bool {
 }
 
 impl Manifest {
-    /// Empty unless the file is a segment that the manifest beside it lists.
+    /// Loads the manifest next to a segment. The result is empty unless the file is a segment that the manifest lists.
     pub fn of(file: &ParquetFile, notes: &mut Notes) -> Result<Self, Error> {
         let (Place::File(segment), true) = (&file.input.place, is_segment(file)) else {
             return Ok(Self::default());
@@ -68,7 +70,7 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// The declared type of a column, if it is one that the segment does not show.
+    /// Returns a column's declared type, if the segment's own schema cannot express it.
     pub fn declared_type(&self, column: &str) -> Option<DataType> {
         let mut columns = self.columns.iter().filter_map(|text| text.rsplit_once(' '));
         match columns.find(|(name, _)| *name == column)?.1 {

@@ -9,23 +9,23 @@ use super::file::ParquetFile;
 use crate::transfer::error::Error;
 use crate::transfer::value_encoding;
 
-/// Holds every unsigned 64-bit integer.
+/// A type that can hold every unsigned 64-bit integer.
 const UNSIGNED_BIGINT: DataType = DataType::Decimal {
     precision: 20,
     scale: 0,
 };
 
-/// The column that the values go into.
+/// The table column that the values are imported into.
 #[derive(Clone, Copy)]
 pub enum Destination {
     Existing(DataType),
-    /// `--create` gives it the chosen type. A segment's manifest may declare one.
+    /// A column that `--create` adds with the chosen type. A segment's manifest may declare the type.
     New {
         declared: Option<DataType>,
     },
 }
 
-/// Returns `None` if no column type suits the values.
+/// Chooses the type to read a column as. Returns `None` if no column type can hold its values.
 pub fn choose(
     file: &ParquetFile,
     place: usize,
