@@ -16,16 +16,14 @@ use quick_cache::Equivalent;
 use quick_cache::sync::Cache;
 use serde_json::Value as Json;
 
-use crate::direct::{self, DirectPlan};
+use crate::direct_plan::{DirectPlan, tables_of};
 use crate::dml::plan::Plan;
 use crate::error::Error;
+use crate::limits::TEXT_BYTES_MAX;
 use crate::resolve;
 
 /// A syntax tree takes about this many bytes for each byte of its text.
 const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
-
-/// Longer texts hold literals and do not come twice.
-pub(crate) const TEXT_BYTES_MAX: usize = 32 << 10;
 
 /// The statements of one text in one namespace.
 pub(crate) struct Script {
@@ -98,7 +96,7 @@ impl Prepared {
     /// The tables of a query that may need no planner; none of any other.
     pub fn plain_tables(&self, namespace: &Namespace, query: &ast::Query) -> &[TableId] {
         self.plain_tables
-            .get_or_init(|| direct::tables_of(namespace, query))
+            .get_or_init(|| tables_of(namespace, query))
     }
 
     /// The compiled form of a plain query for the tables of the catalog.

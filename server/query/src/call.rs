@@ -15,15 +15,16 @@ use kalam_sql::statement::IfExists;
 use kalam_sql::{Effort, EvalContext, RoundedParams};
 use serde_json::Value as Json;
 
-use crate::context::{Moment, StatementContext};
 use crate::due_audit::DueAudit;
 use crate::error::Error;
 use crate::ids::Ids;
 use crate::limits::{Limits, Room};
+use crate::read_view::Moment;
 use crate::requests::RequestKey;
 use crate::result::{self, Answer};
 use crate::running_queries::SQL_CHARS_MAX;
 use crate::select::Planner;
+use crate::statement_context::StatementContext;
 use crate::unsent::UnsentAnswers;
 
 /// What is known about a request beyond its body.

@@ -3,13 +3,15 @@
 //! Dropping a future stops only code that yields, and a join or window function can compute for minutes without yielding. So the
 //! thread that works for a query knows its cancellation token, and long loops call [`check`].
 
+use std::any::Any;
 use std::cell::RefCell;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datafusion::common::{DataFusionError, Result};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Error;
+use crate::dialect_error::Error;
 
 /// How long a query keeps a thread before its operators yield to other queries.
 const TIME_SLICE: Duration = Duration::from_millis(50);
@@ -17,6 +19,13 @@ const TIME_SLICE: Duration = Duration::from_millis(50);
 thread_local! {
     /// The token of the query that the thread works for, and when this stretch of work began.
     static CURRENT: RefCell<Option<(CancellationToken, Instant)>> = const { RefCell::new(None) };
+}
+
+/// The session extension that gives a query's cancellation token to its operators.
+pub(crate) struct CancellationHandle {
+    pub token: CancellationToken,
+    /// A value that the stream of every operator keeps alive, so it is dropped only after the last operator has stopped.
+    pub guard: Arc<dyn Any + Send + Sync>,
 }
 
 /// Runs `work` for the query with this token. Nested calls belong to the outermost one.

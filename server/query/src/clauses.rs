@@ -7,8 +7,8 @@ use datafusion::sql::sqlparser::ast::{
     ValueWithSpan, VisitMut as _, VisitorMut,
 };
 
-use crate::error::Error;
-use crate::visible::folded;
+use crate::dialect_error::Error;
+use crate::identifiers::folded;
 
 /// The escape character of patterns that name none.
 const ESCAPE: char = '\\';

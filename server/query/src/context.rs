@@ -5,7 +5,7 @@
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::SessionStateDefaults;
@@ -14,68 +14,19 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryReservation, TrackConsumersPool};
 use datafusion::execution::runtime_env::RuntimeEnvBuilder;
 use datafusion::logical_expr::execution_props::ExecutionProps;
-use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::prelude::SessionConfig;
-use kalam_engine::{Catalog, Engine, Permits, Rights};
-use kalam_model::{Caller, Namespace, Timestamp};
-use kalam_sql::RoundedParams;
-use kalam_store::Snapshot;
+use kalam_engine::Permits;
+use kalam_model::Caller;
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use crate::bounds::BATCH_ROWS;
 use crate::error::Error;
 use crate::limits::Limits;
 use crate::running_queries::RunningQueries;
-use crate::scan::{BATCH_ROWS, IndexJoins};
+use crate::scan::IndexJoins;
+use crate::statement_context::StatementContext;
 use crate::table::Reading;
 use crate::{functions, memory, planning};
-
-/// The database at one moment. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Moment {
-    /// Older than the catalog, so that no row is of a version that the catalog does not know.
-    pub snapshot: Snapshot,
-    pub catalog: Arc<Catalog>,
-}
-
-impl Moment {
-    pub fn now(engine: &Engine) -> Self {
-        let snapshot = engine.snapshot();
-        Self {
-            snapshot,
-            catalog: engine.catalog(),
-        }
-    }
-
-    pub fn rights<'a>(&'a self, permits: &'a Permits, caller: &'a Caller) -> Rights<'a> {
-        Rights {
-            permits,
-            caller,
-            catalog: &self.catalog,
-            snapshot: &self.snapshot,
-        }
-    }
-}
-
-/// What is fixed for one statement before it is planned.
-#[derive(Clone)]
-pub(crate) struct StatementContext {
-    /// Of names without one.
-    pub namespace: Namespace,
-    /// The beginning of the statement, for `system.queries`.
-    pub sql: String,
-    /// `X-Request-ID`, by which a client finds its query there.
-    pub x_request_id: Option<String>,
-    /// `$1`, `$2`, …
-    pub params: Vec<serde_json::Value>,
-    /// Those that are not what was written.
-    pub rounded: Option<RoundedParams>,
-    /// What NOW() gives.
-    pub now: Timestamp,
-    /// What the statement reads.
-    pub moment: Moment,
-    /// When the statement fails with STATEMENT_TIMEOUT.
-    pub deadline: Instant,
-}
 
 /// Threads that run queries, beside those that plan them. A few more than cores, since an operator may be busy for a
 /// while before it gives way.
@@ -206,7 +157,7 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
         .with_aggregate_functions(functions::aggregates())
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
-        .with_expr_planners(expr_planners())
+        .with_expr_planners(functions::expr_planners())
         .with_type_planner(Arc::new(planning::Types))
         .with_analyzer_rule(Arc::new(planning::Membership))
         .with_analyzer_rule(Arc::new(planning::CheckedArithmetic))
@@ -222,12 +173,4 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
         .with_physical_optimizer_rule(Arc::new(planning::Yielding))
         .with_physical_optimizer_rule(Arc::new(planning::BoundedBatches))
         .build())
-}
-
-fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
-    let mut planners = SessionStateDefaults::default_expr_planners();
-    planners.push(Arc::new(functions::JsonOperators));
-    planners.push(Arc::new(functions::vectors::CosineOperator));
-    planners.push(Arc::new(functions::decimals::LongFractions));
-    planners
 }

@@ -8,29 +8,19 @@ mod gather;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use kalam_engine::{Catalog, Table};
-use kalam_link_core::{Field, SeqId, Value, append_cell};
-use kalam_model::{Namespace, Row, TableId};
-use kalam_sql::ast;
-use kalam_sql::plain::{BoundQuery, PlainQuery, Shape};
+use kalam_link_core::{SeqId, Value, append_cell};
+use kalam_model::Row;
+use kalam_sql::plain::{BoundQuery, PlainQuery};
 
 use crate::call::Call;
-use crate::context::Moment;
+use crate::direct_plan::DirectPlan;
 use crate::error::Error;
-use crate::resolve;
-use crate::result::{self, Answer, EncodedColumns};
+use crate::read_view::Moment;
+use crate::result::{self, Answer};
 use gather::{Gatherer, Stop, Trace};
 
 /// Parts of expressions that one query evaluates at most, for all rows together: a few milliseconds.
 const NODES_MAX: usize = 500_000;
-
-/// A query compiled for one version of its tables. It holds no scope, user or time (I8).
-pub(crate) struct DirectPlan {
-    tables: Vec<Arc<Table>>,
-    /// `None` if only the planner understands it.
-    query: Option<PlainQuery>,
-    columns: EncodedColumns,
-}
 
 /// The rows of a result, before their cells are computed.
 pub(crate) struct DirectRows<'a> {
@@ -40,49 +30,7 @@ pub(crate) struct DirectRows<'a> {
     trace: Trace,
 }
 
-/// The tables of a query that has the shape of a plain one; none of any other.
-pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableId> {
-    let ids = |shape: Shape<'_>| {
-        shape
-            .tables
-            .iter()
-            .map(|(table, _)| resolve::table_id(namespace, table))
-            .collect()
-    };
-    Shape::of(query).and_then(ids).unwrap_or_default()
-}
-
 impl DirectPlan {
-    /// `None` unless `ids`, from [`tables_of`], are tables.
-    pub fn compile(catalog: &Catalog, ids: &[TableId], query: &ast::Query) -> Option<Self> {
-        ids.first()?;
-        let tables: Vec<_> = ids
-            .iter()
-            .map(|id| catalog.table(id).cloned())
-            .collect::<Option<_>>()?;
-        let query = PlainQuery::compile(
-            &Shape::of(query)?,
-            &Vec::from_iter(tables.iter().map(|table| &*table.def)),
-        );
-        let columns = query
-            .as_ref()
-            .map(|query| query.fields.clone().into())
-            .unwrap_or_default();
-        Some(Self {
-            tables,
-            query,
-            columns,
-        })
-    }
-
-    pub fn is_current(&self, catalog: &Catalog) -> bool {
-        self.tables.iter().all(|table| catalog.is_current(table))
-    }
-
-    pub fn fields(&self) -> &[Field] {
-        &self.columns
-    }
-
     /// Reads the rows; `None` leaves them to the planner, also if a table is hidden from the caller.
     pub async fn run(
         &self,

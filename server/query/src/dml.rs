@@ -26,16 +26,15 @@ use kalam_store::Slice;
 
 use crate::cache::Prepared;
 use crate::call::Call;
-use crate::context::Moment;
-use crate::dml::plan::{Form, Plan, Source};
-use crate::dml::returning::{KnownSeq, Output};
-use crate::dml::work::{Budget, Carried, Extent, Guard, Sealed, Ticket, Work};
 use crate::error::Error;
+use crate::read_view::Moment;
 use crate::requests::{RequestKey, WriteAnswer};
-use crate::resolve;
 use crate::result::Answer;
-use crate::transaction;
 use crate::value::coerce_computed;
+use crate::{resolve, transaction};
+use plan::{Form, Plan, Source};
+use returning::{KnownSeq, Output};
+use work::{Budget, Carried, Extent, Guard, Sealed, Ticket, Work};
 
 /// Tries of a write whose rows others change at the same time. Under locks the second try succeeds unless the set of
 /// rows changes too.

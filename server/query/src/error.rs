@@ -3,6 +3,8 @@
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::NameError;
 
+use crate::dialect_error::Error as DialectError;
+
 /// Why a statement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -207,6 +209,17 @@ pub enum Error {
 impl From<kalam_segment::Error> for Error {
     fn from(error: kalam_segment::Error) -> Self {
         Self::Store(error.into())
+    }
+}
+
+impl From<DialectError> for Error {
+    fn from(error: DialectError) -> Self {
+        match error {
+            DialectError::Sql(error) => Self::Sql(error),
+            DialectError::Unsupported { what, hint } => Self::Unsupported { what, hint },
+            DialectError::Plan { message } => Self::Plan { message },
+            DialectError::Killed => Self::Killed,
+        }
     }
 }
 

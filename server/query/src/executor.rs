@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, stream};
 use kalam_engine::Engine;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
@@ -19,6 +19,7 @@ use crate::cache::{Prepared, Script, StatementCache};
 use crate::call::{Call, Inner, RequestMeta};
 use crate::error::Error;
 use crate::ids::Ids;
+use crate::kill_query;
 use crate::limits::{Limits, Room};
 use crate::requests::RequestKey;
 use crate::result::{self, Answer};
@@ -372,7 +373,7 @@ impl Call<'_> {
             Statement::RestoreUser { user } => users::restore(self, user).await,
             Statement::ApiKey(statement) => api_keys::run(self, statement).await,
             Statement::KillLiveQuery { id } => live::kill(self, id).await,
-            Statement::KillQuery { id } => crate::system::queries::kill(self, id).await,
+            Statement::KillQuery { id } => kill_query::kill(self, id).await,
             Statement::KillSession { id } => live::kill_session(self, id).await,
             Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
             Statement::Topic(statement) => topics::run(self, statement).await,

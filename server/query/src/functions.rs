@@ -2,7 +2,7 @@
 
 pub(crate) mod decimals;
 pub(crate) mod floats;
-mod growth;
+pub(crate) mod growth;
 mod ids;
 pub(crate) mod ignore_nulls;
 mod json;
@@ -17,20 +17,17 @@ mod time_zones;
 pub(crate) mod times;
 mod to_char;
 pub(crate) mod vectors;
-mod windows;
+pub(crate) mod windows;
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::Transformed;
 use datafusion::execution::SessionStateDefaults;
-use datafusion::logical_expr::{AggregateUDF, Expr, ScalarUDF};
+use datafusion::logical_expr::planner::ExprPlanner;
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 
-pub(crate) use json::JsonOperators;
+use json::JsonOperators;
 use kernel::Kernel as _;
 pub(crate) use statement::StatementFunctions;
-
-/// Bytes of values that one call of a function may give for one batch.
-pub(crate) const VALUES_BYTES_MAX: usize = kalam_sql::TEXT_BYTES_MAX;
 
 /// Functions of DataFusion that tell about the server or read from files.
 const LEFT_OUT: [&str; 3] = ["version", "input_file_name", "file_row_index"];
@@ -57,24 +54,19 @@ pub(crate) fn all() -> Vec<Arc<ScalarUDF>> {
         .collect()
 }
 
-/// The call with the bound of its function. What `a || b` and `[a, b]` become is DataFusion's own function and not that of
-/// [`all`]. Aggregates have a bound over windows only.
-pub(crate) fn bounded_call(expr: Expr) -> Transformed<Expr> {
-    let mut call = match expr {
-        Expr::ScalarFunction(call) => call,
-        Expr::WindowFunction(call) => return windows::counted(call),
-        other => return Transformed::no(other),
-    };
-    let bounded = growth::bounded(Arc::clone(&call.func));
-    let changed = !Arc::ptr_eq(&bounded, &call.func);
-    call.func = bounded;
-    Transformed::new_transformed(Expr::ScalarFunction(call), changed)
-}
-
 /// The aggregate functions.
 pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
     SessionStateDefaults::default_aggregate_functions()
         .into_iter()
         .map(sum::checked)
         .collect()
+}
+
+/// Returns the planners of operators and literals.
+pub(crate) fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
+    let mut planners = SessionStateDefaults::default_expr_planners();
+    planners.push(Arc::new(JsonOperators));
+    planners.push(Arc::new(vectors::CosineOperator));
+    planners.push(Arc::new(decimals::LongFractions));
+    planners
 }

@@ -6,6 +6,9 @@ use kalam_link_core::Field;
 
 use crate::error::Error;
 
+/// Longer texts hold literals and do not come twice.
+pub(crate) const TEXT_BYTES_MAX: usize = 32 << 10;
+
 /// What stops a statement. Each limit is an error of its own (I13).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {

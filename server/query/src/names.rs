@@ -28,16 +28,17 @@ use kalam_sql::RELATIONS_MAX;
 use kalam_store::Snapshot;
 
 use crate::clauses::{self, FunctionKind};
-use crate::context::{Moment, StatementContext};
 use crate::error::Error;
 use crate::functions::StatementFunctions;
 use crate::plan_cache::{PlanCache, Sources};
-use crate::planning::Receiver;
+use crate::planning::{self, Receiver};
+use crate::read_view::Moment;
 use crate::server_facts::ServerFacts;
-use crate::syntax::{self, Relations};
-use crate::table::SeqColumn;
+use crate::statement_context::StatementContext;
+use crate::syntax::{self, Relations, SeqColumn};
+use crate::system::context::SystemContext;
 use crate::visible::{self, VIEW_DEPTH_MAX};
-use crate::{planning, system, ties};
+use crate::{system, ties};
 
 /// What one statement sees: fixed when it begins.
 pub(crate) struct World<'a> {
@@ -208,9 +209,21 @@ impl<'a> World<'a> {
         seen
     }
 
-    /// Only the columns of tables are asked for.
-    pub fn is_describing(&self) -> bool {
-        self.describing.get()
+    /// Calls `read` with the inputs that system tables need.
+    pub fn with_system_context<T>(&self, read: impl FnOnce(&SystemContext<'_>) -> T) -> T {
+        read(&SystemContext {
+            engine: self.engine,
+            facts: self.facts,
+            caller: self.caller,
+            now: self.now,
+            state: self.state,
+            snapshot: self.snapshot.clone(),
+            catalog: Arc::clone(&self.catalog),
+            plan_cache_metrics: self.plans.metrics(),
+            is_describing: self.describing.get(),
+            sees_view: &|view| visible::sees_view(&self.catalog, self.caller, view),
+            view_schema: &|view| self.view_schema(view),
+        })
     }
 
     fn view(&self, view: &ViewDef, depth: usize) -> Result<LogicalPlan, Error> {
@@ -297,7 +310,9 @@ impl Names<'_> {
         let world = self.world;
         if system::is_server_name(namespace, name.table()) {
             world.sources.borrow_mut().has_rows = true;
-            return match system::source(world, namespace, name.table())? {
+            let source = world
+                .with_system_context(|context| system::source(context, namespace, name.table()))?;
+            return match source {
                 Some(source) => Ok(source),
                 None => Err(self.not_found(namespace, name.table())),
             };
@@ -348,6 +363,8 @@ impl Names<'_> {
 }
 
 impl Relations for Names<'_> {
+    type Error = Error;
+
     fn has_seq(&self, name: &ast::ObjectName) -> bool {
         self.rows_of(name).is_some()
     }

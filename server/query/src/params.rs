@@ -12,13 +12,13 @@ use datafusion::common::{ParamValues, ScalarValue};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{self, Expr, VisitMut as _, Visitor, VisitorMut};
 use kalam_link_core::{DataType, Value};
-use kalam_model::{ColumnDef, ColumnId};
 use kalam_sql::VectorMetric;
 use serde_json::Value as Json;
 
-use crate::context::StatementContext;
 use crate::error::Error;
 use crate::names::World;
+use crate::scalar_values::{column, decimal_scalar, scalar_of};
+use crate::statement_context::StatementContext;
 use crate::{memory, planning, value};
 
 /// Plans a query with its parameters. The types come from what each parameter is compared with; where nothing tells,
@@ -228,14 +228,13 @@ fn beside_computed(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
     let read = |data_type| kalam_sql::bind_param(json, &column(data_type)).ok();
     match value::own_type(field).filter(|_| field.metadata().is_empty())? {
         DataType::Decimal { .. } => match kalam_sql::number_param(json).ok()? {
-            Value::Decimal(number) => Some(value::decimal_scalar(number)),
+            Value::Decimal(number) => Some(decimal_scalar(number)),
             Value::Double(number) => Some(number.into()),
             _ => None,
         },
-        DataType::Date if read(DataType::Date).is_none() => Some(value::scalar_of(
-            &read(DataType::Timestamp)?,
-            DataType::Timestamp,
-        )),
+        DataType::Date if read(DataType::Date).is_none() => {
+            Some(scalar_of(&read(DataType::Timestamp)?, DataType::Timestamp))
+        }
         _ => None,
     }
 }
@@ -253,7 +252,7 @@ fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<S
         Err(error) if matches!(data_type, DataType::Decimal { .. }) => {
             match kalam_sql::decimal_param(json) {
                 Ok(Value::Double(_)) => return natural(position, json),
-                Ok(Value::Decimal(number)) => return Ok(value::decimal_scalar(number)),
+                Ok(Value::Decimal(number)) => return Ok(decimal_scalar(number)),
                 Ok(_) => Err(error),
                 Err(rounded) => Err(rounded),
             }
@@ -263,7 +262,7 @@ fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<S
         other => other,
     };
     match bound {
-        Ok(value) => Ok(value::scalar_of(&value, data_type)),
+        Ok(value) => Ok(scalar_of(&value, data_type)),
         Err(error) => Err(in_parameter(error, position)),
     }
 }
@@ -282,25 +281,11 @@ fn in_parameter(error: kalam_sql::Error, position: usize) -> Error {
     })
 }
 
-/// A nameless column: parameters are read by the rules of columns.
-pub(crate) fn column(data_type: DataType) -> ColumnDef {
-    ColumnDef {
-        id: ColumnId(0),
-        name: String::new(),
-        data_type,
-        nullable: true,
-        default: None,
-        max_chars: None,
-        initial: Value::Null,
-        comment: None,
-    }
-}
-
 /// The literal that JSON itself suggests.
 fn natural(position: usize, json: &Json) -> Result<ScalarValue, Error> {
     let value = kalam_sql::untyped_param(json).map_err(|error| in_parameter(error, position))?;
     Ok(match value.data_type() {
-        Some(data_type) => value::scalar_of(&value, data_type),
+        Some(data_type) => scalar_of(&value, data_type),
         None => ScalarValue::Null,
     })
 }

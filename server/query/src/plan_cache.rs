@@ -13,7 +13,7 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{Caller, Namespace, ViewDef};
 use quick_cache::sync::Cache;
 
-use crate::cache::TEXT_BYTES_MAX;
+use crate::limits::TEXT_BYTES_MAX;
 use crate::visible;
 
 /// What a column of a node's schema takes with its name and metadata, about.

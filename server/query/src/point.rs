@@ -5,113 +5,23 @@
 use std::sync::Arc;
 
 use kalam_engine::{Catalog, Table};
-use kalam_link_core::SeqId;
-use kalam_model::{Row, RowKey, Scope, TableKind};
+use kalam_model::{RowKey, Scope, TableKind};
 use kalam_sql::ast::{self, SetExpr, TableFactor};
-use kalam_sql::{ColumnScope, Effort, EvalContext, Expr, Limit, PointFilter, RowValues};
-use kalam_store::{Lookup, key};
+use kalam_sql::{Effort, EvalContext, Limit};
+use kalam_store::Lookup;
 
 use crate::cache::Prepared;
 use crate::call::Call;
-use crate::context::Moment;
 use crate::dml::permits::Required;
-use crate::dml::plan::{Form, Plan};
+use crate::dml::plan::{Form, Plan, PointSelect};
 use crate::dml::returning::{KnownSeq, Output, mentions_seq};
 use crate::dml::work::{Found, SliceId, Work};
 use crate::error::Error;
+use crate::identifiers::folded;
+use crate::key_filter::KeyFilter;
+use crate::read_view::Moment;
 use crate::resolve;
 use crate::result::{self, Answer};
-use crate::visible::folded;
-
-/// A filter that names rows by their whole key.
-pub(crate) struct KeyFilter {
-    key: PointFilter,
-    rest: Conditions,
-    uses_seq: bool,
-}
-
-/// What rows must fulfil besides where they lie.
-struct Conditions(Vec<Expr>);
-
-/// A SELECT by key.
-pub(crate) struct PointSelect {
-    key: KeyFilter,
-    output: Output,
-    uses_seq: bool,
-    /// Must be at least as many rows as keys are named.
-    limit: Option<Limit>,
-}
-
-impl KeyFilter {
-    /// `None` if a scan has to find the rows.
-    pub fn compile(
-        filter: &ast::Expr,
-        table: &Table,
-        alias: Option<&str>,
-    ) -> Result<Option<Self>, Error> {
-        let Some(key) = kalam_sql::primary_key_lookup(filter, &table.def, alias) else {
-            return Ok(None);
-        };
-        let scope = ColumnScope::Table {
-            table: &table.def,
-            alias,
-        };
-        let rest = Conditions::compile(&key.rest, &scope)?;
-        Ok(rest.map(|rest| Self {
-            key,
-            rest,
-            uses_seq: mentions_seq(filter),
-        }))
-    }
-
-    /// The keys that are named, each once and in order. `None` if only a comparison by the planner can tell.
-    pub fn keys(&self, call: &Call<'_>) -> Result<Option<Vec<RowKey>>, Error> {
-        let Some(keys) = self.key.keys(&call.eval())? else {
-            return Ok(None);
-        };
-        Ok(keys
-            .iter()
-            .map(|values| key::encode_key(&values.iter().collect::<Vec<_>>()))
-            .collect())
-    }
-
-    /// Whether the row fulfils the rest of the filter. The planner may find out instead if the error
-    /// [is for it](kalam_sql::Error::is_for_planner).
-    pub fn accepts(&self, found: &Found, context: &EvalContext<'_>) -> Result<bool, Error> {
-        let seq = found.seq_for(self.uses_seq)?;
-        Ok(self.rest.accept(&found.row, seq, context)?)
-    }
-}
-
-impl Conditions {
-    /// `None` if the planner has to evaluate one of them.
-    pub fn compile(parts: &[ast::Expr], scope: &ColumnScope<'_>) -> Result<Option<Self>, Error> {
-        let mut compiled = Vec::with_capacity(parts.len());
-        for part in parts {
-            match kalam_sql::compile(part, scope) {
-                Ok(part) => compiled.push(part),
-                Err(kalam_sql::Error::NotSimple(_)) => return Ok(None),
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(Some(Self(compiled)))
-    }
-
-    pub fn accept(
-        &self,
-        row: &Row,
-        seq: SeqId,
-        context: &EvalContext<'_>,
-    ) -> Result<bool, kalam_sql::Error> {
-        let values = RowValues::new(&row.0, seq);
-        for part in &self.0 {
-            if !part.is_true(&values, context)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-}
 
 /// A SELECT by key that is about to read its rows.
 pub(crate) struct PointRead {

@@ -17,6 +17,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPu
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Allowed, Restriction, TableDef};
 
+use crate::scalar_values::scalar_of;
 use crate::value;
 
 pub(crate) use kalam_store::arrow_types::SEQ_COLUMN;
@@ -156,7 +157,7 @@ fn one_of(list: &[Expr], data_type: DataType) -> Option<Allowed> {
 /// A literal that is a value of the type exactly. DataFusion compares a UUID as a text, so one in capitals is none.
 fn literal(expr: &Expr, data_type: DataType) -> Option<Value> {
     let scalar = expr.as_literal()?;
-    value::value_of(scalar, data_type).filter(|value| value::scalar_of(value, data_type) == *scalar)
+    value::value_of(scalar, data_type).filter(|value| scalar_of(value, data_type) == *scalar)
 }
 
 /// `column operator literal`, turned round if it was written the other way.

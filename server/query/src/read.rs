@@ -11,11 +11,12 @@ use kalam_sql::statement::Statement;
 
 use crate::cache::Prepared;
 use crate::call::Call;
-use crate::context::{Moment, StatementContext};
-use crate::direct::{self, DirectPlan};
+use crate::direct_plan::{DirectPlan, tables_of};
 use crate::error::Error;
+use crate::read_view::Moment;
 use crate::result::{self, Answer};
 use crate::select::{ExplainMode, Selection};
+use crate::statement_context::StatementContext;
 use crate::{encode, point, value};
 
 /// A stream may wait long for its reader. Larger ones come from the planner, which counts their memory.
@@ -80,11 +81,9 @@ pub(crate) async fn values(
     query: &ast::Query,
 ) -> Result<(Vec<Vec<Value>>, Option<MemoryReservation>), Error> {
     let moment = call.moment();
-    if let Some(plan) = DirectPlan::compile(
-        &moment.catalog,
-        &direct::tables_of(&call.namespace, query),
-        query,
-    ) && let Some(rows) = plan.values(call, &moment).await?
+    if let Some(plan) =
+        DirectPlan::compile(&moment.catalog, &tables_of(&call.namespace, query), query)
+        && let Some(rows) = plan.values(call, &moment).await?
     {
         return Ok((rows, None));
     }

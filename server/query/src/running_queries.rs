@@ -8,7 +8,7 @@ use kalam_model::{Caller, Timestamp, UserId};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::StatementContext;
+use crate::statement_context::StatementContext;
 
 /// Characters of a statement that are kept for `system.queries`.
 pub(crate) const SQL_CHARS_MAX: usize = 1_024;

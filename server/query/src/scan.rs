@@ -39,9 +39,6 @@ use ranges::Ranges;
 
 pub(crate) use joins::IndexJoins;
 
-/// Rows of one batch at most.
-pub(crate) const BATCH_ROWS: usize = 8_192;
-
 /// What is read, and which of it passes.
 #[derive(Clone)]
 pub(crate) struct Scan {

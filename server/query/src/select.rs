@@ -27,16 +27,18 @@ use tokio::task::JoinHandle;
 use tokio::time::Sleep;
 use tokio_util::sync::DropGuard;
 
-use crate::context::{Moment, QueryEngine, StatementContext};
+use crate::bounds::BATCH_ROWS;
+use crate::context::QueryEngine;
 use crate::error::Error;
 use crate::limits::Limits;
 use crate::names::World;
 use crate::plan_cache::PlanCache;
-use crate::planning::Receiver;
+use crate::planning::{self, Receiver};
+use crate::read_view::Moment;
 use crate::running_queries::{Registration, RunningQueries};
-use crate::scan::BATCH_ROWS;
 use crate::server_facts::ServerFacts;
-use crate::{cancellation, encode, memory, params, planning, syntax, system, value};
+use crate::statement_context::StatementContext;
+use crate::{cancellation, encode, memory, params, syntax, system, value};
 
 /// Batches that wait for a slow reader.
 const BATCHES_QUEUED: usize = 2;
@@ -338,7 +340,7 @@ impl Shared {
                 &context,
                 &state,
             );
-            system::served::rows(&world, name)
+            world.with_system_context(|context| system::served::rows(context, name))
         });
         rows
     }
@@ -401,9 +403,11 @@ impl Work {
         let mut state =
             self.engine
                 .session(self.shared.engine.permits(), &self.caller, &self.context);
-        state
-            .config_mut()
-            .set_extension(Arc::clone(&self.registration));
+        let handle = cancellation::CancellationHandle {
+            token: self.registration.token.clone(),
+            guard: Arc::clone(&self.registration) as _,
+        };
+        state.config_mut().set_extension(Arc::new(handle));
         let shared = &self.shared;
         let world = World::new(
             &shared.engine,

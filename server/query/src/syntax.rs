@@ -23,31 +23,40 @@ use datafusion::sql::sqlparser::ast::{
     self, Expr, Ident, ObjectName, OrderBy, Query, Select, SetExpr, Visit as _, VisitMut, Visitor,
     VisitorMut,
 };
+use kalam_store::arrow_types::SEQ_COLUMN;
 
-use crate::error::Error;
-use crate::pushdown::SEQ_COLUMN;
-use crate::table::SeqColumn;
-use crate::visible::folded;
+use crate::dialect_error::Error;
+use crate::identifiers::folded;
 pub(crate) use from::has_join;
 use from::{FromReader, joins_by_name};
 pub(crate) use names::name_subqueries;
 pub(crate) use operators::spell_out;
 use scopes::Scopes;
 
+/// Whether a table shows its `_seq` column. It does so in statements that name it, whose wildcards then leave it out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SeqColumn {
+    Hidden,
+    Offered,
+}
+
 /// What is known of tables and views by their names.
 pub(crate) trait Relations {
+    /// The error of a failed lookup, which [`prepare`] passes on to its caller.
+    type Error: From<Error>;
+
     /// Whether `name` means a table, which has `_seq`.
     fn has_seq(&self, name: &ObjectName) -> bool;
 
     /// The columns that `*` shows. `None` if the name cannot mean anything, which the planner says.
-    fn columns(&self, name: &ObjectName) -> Result<Option<Vec<String>>, Error>;
+    fn columns(&self, name: &ObjectName) -> Result<Option<Vec<String>>, Self::Error>;
 }
 
 /// Makes `query` ready.
-pub(crate) fn prepare(
+pub(crate) fn prepare<R: Relations>(
     mut query: Query,
-    relations: &impl Relations,
-) -> Result<(Query, SeqColumn), Error> {
+    relations: &R,
+) -> Result<(Query, SeqColumn), R::Error> {
     name_subqueries(&mut query);
     names::tell_columns_apart(&mut query);
     names::name_columns(&mut query.body);
@@ -75,14 +84,14 @@ struct Selects<'a, R> {
 }
 
 impl<R: Relations> VisitorMut for Selects<'_, R> {
-    type Break = Error;
+    type Break = R::Error;
 
-    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
         self.scopes.enter(query);
         ControlFlow::Continue(())
     }
 
-    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
         let rewritten = self.rewrite_all(&mut query.body, query.order_by.as_mut());
         self.scopes.leave();
         match rewritten {
@@ -93,7 +102,11 @@ impl<R: Relations> VisitorMut for Selects<'_, R> {
 }
 
 impl<R: Relations> Selects<'_, R> {
-    fn rewrite_all(&self, body: &mut SetExpr, order_by: Option<&mut OrderBy>) -> Result<(), Error> {
+    fn rewrite_all(
+        &self,
+        body: &mut SetExpr,
+        order_by: Option<&mut OrderBy>,
+    ) -> Result<(), R::Error> {
         match body {
             SetExpr::Select(select) => self.rewrite(select, order_by),
             SetExpr::SetOperation { left, right, .. } => {
@@ -104,7 +117,7 @@ impl<R: Relations> Selects<'_, R> {
         }
     }
 
-    fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), Error> {
+    fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), R::Error> {
         let by_name = select.from.iter_mut().any(joins_by_name);
         if !by_name && !self.offers_seq {
             return Ok(());
@@ -124,7 +137,7 @@ impl<R: Relations> Selects<'_, R> {
         if by_name {
             merged::resolve_select(select, order_by, &parts)?;
         }
-        wildcards::write_out(select, &parts, has_outer)
+        Ok(wildcards::write_out(select, &parts, has_outer)?)
     }
 }
 

@@ -5,6 +5,7 @@
 pub(crate) mod api_keys;
 mod audit_log;
 mod columns;
+pub(crate) mod context;
 mod datatypes;
 pub(crate) mod indexes;
 mod information_schema;
@@ -15,7 +16,7 @@ mod metrics;
 mod namespaces;
 mod pages;
 pub(crate) mod policies;
-pub(crate) mod queries;
+mod queries;
 mod saved_queries;
 pub(crate) mod served;
 mod server_logs;
@@ -39,8 +40,8 @@ use kalam_model::name::RESERVED_NAMESPACES;
 use kalam_model::{Caller, Role, Timestamp};
 
 use crate::error::Error;
-use crate::names::World;
-use crate::{memory, value};
+use crate::{memory, planning, value};
+use context::SystemContext;
 
 pub(crate) const SYSTEM: &str = "system";
 const INFORMATION_SCHEMA: &str = "information_schema";
@@ -56,9 +57,9 @@ struct ServerTable {
 /// How the rows of a table are read.
 enum Rows {
     /// All at once, when a statement is planned.
-    All(fn(&World<'_>) -> Result<Vec<Vec<Value>>, Error>),
+    All(fn(&SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error>),
     /// While it runs.
-    Pages(fn(&World<'_>) -> pages::Open),
+    Pages(fn(&SystemContext<'_>) -> pages::Open),
 }
 
 /// Tables of `system` whose rows depend on the caller.
@@ -163,7 +164,7 @@ pub(crate) fn visible_names(
 
 /// The table with its rows; `None` if it does not exist for the caller.
 pub(crate) fn source(
-    world: &World<'_>,
+    world: &SystemContext<'_>,
     namespace: &str,
     name: &str,
 ) -> Result<Option<Arc<dyn TableProvider>>, Error> {
@@ -172,7 +173,7 @@ pub(crate) fn source(
     };
     let rows = match &table.rows {
         Rows::Pages(open) => return pages::table(table.fields(), open(world)).map(Some),
-        Rows::All(_) if world.is_describing() => Vec::new(),
+        Rows::All(_) if world.is_describing => Vec::new(),
         Rows::All(rows) => rows(world)?,
     };
     let (schema, batch) = value::batch_of(&table.fields(), &rows)?;
@@ -182,9 +183,9 @@ pub(crate) fn source(
 }
 
 /// Counts a row of a table that may not fit into memory, before the next one is read.
-fn counted(world: &World<'_>, row: Vec<Value>) -> Result<Vec<Value>, Error> {
+fn counted(world: &SystemContext<'_>, row: Vec<Value>) -> Result<Vec<Value>, Error> {
     match memory::add_constant(value::row_bytes(&row)) {
-        Some(Err(error)) => Err(world.told(error)),
+        Some(Err(error)) => Err(planning::told(error, world.state)),
         _ => Ok(row),
     }
 }

@@ -13,17 +13,11 @@ use kalam_engine::{Permits, Table};
 use kalam_model::{Caller, Timestamp};
 use kalam_store::{SliceReader, arrow_types};
 
-use crate::context::Moment;
 use crate::encode::KEY_KEY;
 use crate::pushdown;
+use crate::read_view::Moment;
 use crate::scan::{Scan, TableScan};
-
-/// Whether a table shows its `_seq` column. It does so in statements that name it, whose wildcards then leave it out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SeqColumn {
-    Hidden,
-    Offered,
-}
+use crate::syntax::SeqColumn;
 
 /// Who reads, and the rows as they were when the statement began (I4).
 pub(crate) struct Reading {

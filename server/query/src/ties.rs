@@ -12,8 +12,8 @@ use datafusion::sql::sqlparser::ast::{
 use kalam_sql::plain::Shape;
 
 use crate::clauses::FunctionKind;
+use crate::identifiers::folded;
 use crate::pushdown::SEQ_COLUMN;
-use crate::visible::folded;
 
 /// Adds the key of its first table to the order of a plain query that has a LIMIT. `key_of` returns the primary key
 /// columns of a table.

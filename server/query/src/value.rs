@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema, SchemaRef, TimeUnit};
 use datafusion::common::ScalarValue;
-use kalam_link_core::cell::UuidText;
 use kalam_link_core::value::FieldFlag;
-use kalam_link_core::{DataType, Decimal, Field, Value};
+use kalam_link_core::{DataType, Field, Value};
 use kalam_model::ColumnDef;
 use kalam_store::arrow_types::{arrow_type, typed_field};
 use kalam_store::arrow_values::cell_reader;
 
 use crate::encode::{self, KEY_KEY};
 use crate::error::Error;
+use crate::scalar_values::scalar_of;
+use crate::wire_types::wire_type;
 
 /// The rows of `batch` as values of the types that `fields` name.
 pub(crate) fn rows_of(fields: &[Field], batch: &RecordBatch) -> Result<Vec<Vec<Value>>, Error> {
@@ -104,59 +105,6 @@ pub(crate) fn coerce_computed(value: Value, column: &ColumnDef) -> Result<Value,
     }
 }
 
-/// A value as DataFusion's literal of the Arrow type of `data_type`, which is the value's own type.
-pub(crate) fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
-    match value {
-        Value::Null => ScalarValue::try_from(&arrow_type(data_type)).unwrap_or(ScalarValue::Null),
-        Value::Boolean(flag) => ScalarValue::Boolean(Some(*flag)),
-        Value::SmallInt(number) => ScalarValue::Int16(Some(*number)),
-        Value::Int(number) => ScalarValue::Int32(Some(*number)),
-        Value::BigInt(number) => ScalarValue::Int64(Some(*number)),
-        Value::Float(number) => ScalarValue::Float32(Some(*number)),
-        Value::Double(number) => ScalarValue::Float64(Some(*number)),
-        Value::Decimal(number) => {
-            let (precision, scale) = match data_type {
-                DataType::Decimal { precision, scale } => (precision, scale),
-                _ => (Decimal::PRECISION_MAX, number.scale()),
-            };
-            let same = number.rescale(precision, scale).ok().map(Decimal::unscaled);
-            ScalarValue::Decimal128(
-                Some(same.unwrap_or_else(|| number.unscaled())),
-                precision,
-                i8::try_from(scale).unwrap_or(i8::MAX),
-            )
-        }
-        Value::Text(text) | Value::Json(text) => ScalarValue::Utf8(Some(text.clone())),
-        Value::Uuid(bytes) => ScalarValue::Utf8(Some(UuidText(bytes).to_string())),
-        Value::Timestamp(micros) => ScalarValue::TimestampMicrosecond(Some(*micros), None),
-        Value::DateTime(micros) => {
-            ScalarValue::TimestampMicrosecond(Some(*micros), Some("UTC".into()))
-        }
-        Value::Date(days) => ScalarValue::Date32(Some(*days)),
-        Value::Time(micros) => ScalarValue::Time64Microsecond(Some(*micros)),
-        Value::Bytes(bytes) => ScalarValue::Binary(Some(bytes.clone())),
-        Value::Embedding(floats) => embedding_scalar(floats),
-    }
-}
-
-/// The literal of a decimal, with the digits that it is written with.
-pub(crate) fn decimal_scalar(number: Decimal) -> ScalarValue {
-    scalar_of(
-        &Value::Decimal(number),
-        kalam_sql::decimals::Digits::of(number).data_type(),
-    )
-}
-
-/// The literal of an embedding.
-pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
-    let length = i32::try_from(floats.len()).unwrap_or(i32::MAX);
-    let items = Arc::new(arrow::array::Float32Array::from(floats.to_vec()));
-    let item = Arc::new(ArrowField::new_list_field(ArrowType::Float32, true));
-    ScalarValue::FixedSizeList(Arc::new(arrow::array::FixedSizeListArray::new(
-        item, length, items, None,
-    )))
-}
-
 /// An Arrow field for a column of a result.
 pub(crate) fn arrow_field(field: &Field) -> ArrowField {
     let nullable = !field.flags.contains(&FieldFlag::NotNull);
@@ -204,7 +152,7 @@ pub(crate) fn own_type(field: &ArrowField) -> Option<DataType> {
             TimeUnit::Second | TimeUnit::Millisecond | TimeUnit::Nanosecond,
             _,
         ) => None,
-        _ => Some(encode::wire_type(field)).filter(|own| arrow_type(*own) == *field.data_type()),
+        _ => Some(wire_type(field)).filter(|own| arrow_type(*own) == *field.data_type()),
     }
 }
 

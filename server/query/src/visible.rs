@@ -5,10 +5,11 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{self, Visitor};
 use kalam_engine::Catalog;
-use kalam_model::name::IDENTIFIER_BYTES_MAX;
 use kalam_model::{Caller, Namespace, TableId, ViewDef};
 
 use crate::error::Error;
+use crate::identifiers::folded;
+use crate::name_suggestions::nearest;
 use crate::system;
 
 /// Views on views on views: deeper ones count as missing, which also ends those that name themselves.
@@ -121,50 +122,4 @@ pub(crate) fn relation_id(name: &ast::ObjectName, namespace: &Namespace) -> Opti
         [namespace, table] => TableId::new(Namespace::new(namespace).ok()?, table).ok(),
         _ => None,
     }
-}
-
-/// Unquoted identifiers fold to lower case.
-pub(crate) fn folded(ident: &ast::Ident) -> String {
-    if ident.quote_style.is_some() {
-        ident.value.clone()
-    } else {
-        ident.value.to_ascii_lowercase()
-    }
-}
-
-/// The candidate that a typing mistake may have meant: at most a third of its letters differ.
-pub(crate) fn nearest(wanted: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
-    if wanted.len() > IDENTIFIER_BYTES_MAX {
-        return None;
-    }
-    let distance_max = (wanted.chars().count() / 3).min(4);
-    // A shared namespace does not make two names similar: `system.users` is no misspelling of `system.queries`.
-    let distance_max_to =
-        |candidate: &str| match (wanted.split_once('.'), candidate.split_once('.')) {
-            (Some((namespace, name)), Some((other, _))) if namespace == other => {
-                distance_max.min(name.chars().count().div_ceil(3))
-            }
-            _ => distance_max,
-        };
-    candidates
-        .map(|candidate| (distance(wanted, &candidate), candidate))
-        .filter(|(distance, candidate)| *distance <= distance_max_to(candidate))
-        .min()
-        .map(|(_, candidate)| candidate)
-}
-
-/// Levenshtein distance.
-fn distance(a: &str, b: &str) -> usize {
-    let b = b.chars().collect::<Vec<_>>();
-    let mut row = (0..=b.len()).collect::<Vec<_>>();
-    for (line, x) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = line + 1;
-        for (column, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != *y);
-            diagonal = row[column + 1];
-            row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
-        }
-    }
-    row[b.len()]
 }

@@ -12,9 +12,9 @@ use kalam_sql::statement::{CreateView, IfExists, TableRef};
 use crate::call::Call;
 use crate::ddl::require;
 use crate::error::Error;
-use crate::resolve;
 use crate::result::Answer;
-use crate::visible;
+use crate::statement_context::StatementContext;
+use crate::{resolve, visible};
 
 /// Checks a view by planning its query for the caller.
 pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<Answer, Error> {
@@ -43,7 +43,7 @@ pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<An
         }
     }
     // Names without namespace mean that of the view whenever it is read, so they do here.
-    let context = crate::context::StatementContext {
+    let context = StatementContext {
         namespace: id.namespace.clone(),
         ..call.context()
     };

@@ -18,7 +18,7 @@ use crate::dml::returning::SEQ;
 use crate::dml::work::{Found, SliceId, Work, key_of};
 use crate::dml::{Draft, Planned, assigned};
 use crate::error::Error;
-use crate::point::KeyFilter;
+use crate::key_filter::KeyFilter;
 use crate::read;
 
 pub(crate) async fn update(

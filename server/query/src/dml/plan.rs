@@ -7,13 +7,13 @@ use kalam_engine::Table;
 use kalam_model::TableKind;
 use kalam_sql::ast::{self, SelectItem};
 use kalam_sql::statement::{self, Assignment, Cell, ConflictAction, InsertSource, OnConflict};
-use kalam_sql::{ColumnScope, Expr};
+use kalam_sql::{ColumnScope, Expr, Limit};
 
 use crate::dml::arbiters::Arbiters;
 use crate::dml::returning::{Output, mentions_seq};
 use crate::error::Error;
-use crate::point::{KeyFilter, PointSelect};
-use crate::visible;
+use crate::key_filter::KeyFilter;
+use crate::name_suggestions::nearest;
 
 /// A compiled statement.
 pub(crate) struct Plan {
@@ -76,6 +76,15 @@ pub(crate) struct Update {
 pub(crate) struct Delete {
     pub key: Option<KeyFilter>,
     pub returning: Output,
+}
+
+/// A SELECT by key.
+pub(crate) struct PointSelect {
+    pub key: KeyFilter,
+    pub output: Output,
+    pub uses_seq: bool,
+    /// Must be at least as many rows as keys are named.
+    pub limit: Option<Limit>,
 }
 
 pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Result<Plan, Error> {
@@ -163,7 +172,7 @@ pub(crate) fn column(name: &str, table: &Table) -> Result<usize, Error> {
         .ok_or_else(|| Error::ColumnNotFound {
             column: name.to_owned(),
             table: table.def.id.to_string(),
-            suggestion: visible::nearest(
+            suggestion: nearest(
                 name,
                 table.def.columns.iter().map(|column| column.name.clone()),
             ),

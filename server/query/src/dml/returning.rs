@@ -12,9 +12,9 @@ use kalam_sql::{ColumnScope, EvalContext, Expr, RowValues};
 
 use crate::call::Call;
 use crate::error::Error;
+use crate::identifiers::folded;
 use crate::requests::HOLE;
 use crate::result::EncodedColumns;
-use crate::visible::folded;
 
 /// The hidden column of every table.
 pub(crate) const SEQ: &str = "_seq";

@@ -16,9 +16,9 @@ use kalam_model::{
 use kalam_store::index::Entries;
 use kalam_store::{Lookup, Slice, SliceReader, Snapshot};
 
-use crate::context::Moment;
 use crate::dml::authors::Authors;
 use crate::error::Error;
+use crate::read_view::Moment;
 
 /// Old rows that one command carries, outside of its limit. With more, subscribers read on from storage.
 const OLD_BYTES_MAX: usize = 1 << 20;

@@ -17,7 +17,7 @@ use kalam_sql::decimals::{self, Arithmetic, Digits};
 use kalam_store::arrow_types::arrow_type;
 
 use super::kernel::{Kernel, converted};
-use crate::encode::wire_type_of;
+use crate::wire_types::wire_type_of;
 
 /// The decimal type that holds each value of an integer or decimal type.
 pub(crate) fn digits_of(data_type: &ArrowType) -> Option<Digits> {

@@ -15,15 +15,15 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
-use super::VALUES_BYTES_MAX;
 use super::search::{STEPS_MAX, Search};
+use crate::bounds::VALUES_BYTES_MAX;
 use crate::{cancellation, memory};
 
 /// Steps of work that count like one byte of a result.
 const STEPS_PER_BYTE: u64 = 16;
 
 /// The function, bounded if it has to be and is not yet.
-pub(super) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
+pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match Growth::of(function.name()) {
         Some(growth) if !function.inner().is::<Bounded>() => {
             Arc::new(ScalarUDF::new_from_impl(Bounded {

@@ -17,8 +17,8 @@ use kalam_link_core::DataType;
 use kalam_sql::{JsonKey, json_text, json_value};
 use kalam_store::arrow_types::{data_type_of, typed_field};
 
-use super::VALUES_BYTES_MAX;
 use super::kernel::own_error;
+use crate::bounds::VALUES_BYTES_MAX;
 use crate::memory;
 
 /// Plans the two operators.

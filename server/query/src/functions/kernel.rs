@@ -12,7 +12,8 @@ use datafusion::logical_expr::{
     Volatility,
 };
 
-use super::VALUES_BYTES_MAX;
+use crate::bounds::VALUES_BYTES_MAX;
+use crate::dialect_error::Error;
 use crate::{cancellation, memory};
 
 /// A scalar function. Its arguments come as they are: DataFusion converts none.
@@ -98,7 +99,7 @@ impl<'a, T> LastParsed<'a, T> {
 
 /// An error on its way through DataFusion, so that it is told as it would be without the planner.
 pub(crate) fn own_error(error: kalam_sql::Error) -> DataFusionError {
-    DataFusionError::External(Box::new(crate::Error::Sql(error)))
+    DataFusionError::External(Box::new(Error::Sql(error)))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

@@ -7,9 +7,9 @@ use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType as ArrowType, Field};
 use datafusion::common::{Result, exec_err, plan_err};
 
-use super::VALUES_BYTES_MAX;
 use super::kernel::{Kernel, converted};
 use super::times::{as_intervals, as_times, fixed_micros, months_later, time_type};
+use crate::bounds::VALUES_BYTES_MAX;
 
 const VALUES_MAX: usize = VALUES_BYTES_MAX / size_of::<i64>();
 

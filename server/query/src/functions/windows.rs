@@ -42,7 +42,7 @@ const SLOW: [&str; 6] = [
 const BYTES_COUNTED_MIN: usize = 64 << 10;
 
 /// The call with its results counted, if they or the values of its condition can be large.
-pub(super) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
+pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
     let aggregate = match &call.fun {
         WindowFunctionDefinition::AggregateUDF(aggregate)
             if !aggregate.inner().is::<Counted>()

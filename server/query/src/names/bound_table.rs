@@ -15,9 +15,10 @@ use kalam_engine::{Catalog, Table};
 use kalam_model::{ColumnDef, TableBinding, TableId, ViewDef};
 
 use crate::error::Error;
+use crate::identifiers::folded;
 use crate::pushdown::SEQ_COLUMN;
-use crate::table::{SeqColumn, TableSource};
-use crate::visible::folded;
+use crate::syntax::SeqColumn;
+use crate::table::TableSource;
 
 /// The columns that the query can use, each with its name in the query.
 pub(super) fn columns<'a>(

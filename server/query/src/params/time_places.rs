@@ -10,8 +10,9 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast};
 use kalam_link_core::DataType;
 
-use crate::encode::wire_type_of;
-use crate::planning::{CHOOSE, compares};
+use crate::plan_inspection::compares;
+use crate::planning::CHOOSE;
+use crate::wire_types::wire_type_of;
 
 /// The type of each such parameter, by its name.
 pub(super) fn find(plan: &LogicalPlan) -> Result<HashMap<String, DataType>> {

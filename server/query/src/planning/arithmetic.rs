@@ -26,7 +26,7 @@ use super::intervals::{is_interval, measured};
 use super::number_casts::cast_as_call;
 use super::same_names::rewrite_expressions;
 use super::untyped::untyped;
-use crate::functions::{VALUES_BYTES_MAX, bounded_call};
+use crate::bounds::{VALUES_BYTES_MAX, bounded_call};
 use crate::memory;
 
 /// The rule that puts the functions in.

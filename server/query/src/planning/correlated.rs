@@ -18,6 +18,7 @@ use datafusion::logical_expr::{
 };
 
 use super::values::is_subquery;
+use crate::dialect_error::Error;
 
 const AFTER_FROM: &str = "WITH or a subquery after FROM";
 
@@ -57,7 +58,7 @@ pub(super) fn joinable(plan: LogicalPlan) -> Result<LogicalPlan> {
     with_keys(plan)
 }
 
-pub(super) fn refused(error: crate::Error) -> DataFusionError {
+pub(super) fn refused(error: Error) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
@@ -150,7 +151,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
         }
         if !matches!(node, LogicalPlan::Filter(_)) && node.contains_outer_reference() {
             let what = "a column from outside of a subquery anywhere but in its WHERE";
-            return Err(refused(crate::Error::unsupported(what)));
+            return Err(refused(Error::unsupported(what)));
         }
         match obstacle(node) {
             None => Ok(TreeNodeRecursion::Continue),
@@ -162,7 +163,7 @@ fn check(plan: &LogicalPlan) -> Result<()> {
 
 fn unsupported_step(step: &str) -> DataFusionError {
     let what = format!("{step} in a subquery that reads columns from outside of it");
-    refused(crate::Error::unsupported(what))
+    refused(Error::unsupported(what))
 }
 
 /// What the node does if conditions cannot be taken from below it.

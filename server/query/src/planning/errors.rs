@@ -1,12 +1,14 @@
 //! DataFusion's errors as KalamDB tells them.
 
 use arrow::error::ArrowError;
+use datafusion::common::error::GenericError;
 use datafusion::common::{DataFusionError, SchemaError};
 use datafusion::execution::context::SessionState;
 
 use super::messages::{self, plain};
+use crate::dialect_error::Error as DialectError;
 use crate::error::Error;
-use crate::visible::nearest;
+use crate::name_suggestions::nearest;
 
 /// An error of planning.
 pub(crate) fn told(error: DataFusionError, state: &SessionState) -> Error {
@@ -43,7 +45,7 @@ fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
             Some(first) => tell(first, state, phase),
             None => Error::internal("an empty collection of errors"),
         },
-        DataFusionError::External(inner) => match inner.downcast::<Error>() {
+        DataFusionError::External(inner) => match from_dialect(inner).downcast::<Error>() {
             Ok(own) => *own,
             Err(other) => match other.downcast::<DataFusionError>() {
                 Ok(inner) => tell(*inner, state, phase),
@@ -107,15 +109,29 @@ fn tell_by_reference(error: &DataFusionError, state: &SessionState, phase: Phase
         DataFusionError::Internal(_) => {
             tell(DataFusionError::Internal(String::new()), state, phase)
         }
-        DataFusionError::External(inner) => match inner.downcast_ref::<Error>() {
-            Some(Error::Sql(own)) => Error::Sql(own.clone()),
-            Some(own) => Error::Shared {
-                code: own.code(),
-                message: own.to_string(),
-            },
-            None => external(&**inner),
-        },
+        DataFusionError::External(inner) => {
+            let converted = inner
+                .downcast_ref::<DialectError>()
+                .cloned()
+                .map(Error::from);
+            match converted.as_ref().or_else(|| inner.downcast_ref::<Error>()) {
+                Some(Error::Sql(own)) => Error::Sql(own.clone()),
+                Some(own) => Error::Shared {
+                    code: own.code(),
+                    message: own.to_string(),
+                },
+                None => external(&**inner),
+            }
+        }
         other => Error::foreign(other),
+    }
+}
+
+/// Converts a boxed error of the dialect to this crate's error, and returns any other error unchanged.
+fn from_dialect(error: GenericError) -> GenericError {
+    match error.downcast::<DialectError>() {
+        Ok(dialect) => Box::new(Error::from(*dialect)),
+        Err(other) => other,
     }
 }
 

@@ -18,8 +18,8 @@ use datafusion::logical_expr::{
     ScalarUDFImpl, Signature, Volatility,
 };
 
-use super::literals::compares;
 use crate::functions::times::INTERVAL;
+use crate::plan_inspection::compares;
 
 /// A comparison of intervals as one of their lengths; every other expression as it is.
 pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {

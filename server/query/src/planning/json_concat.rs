@@ -10,8 +10,8 @@ use kalam_link_core::DataType;
 
 use super::casts::checked_text;
 use super::number_casts::Failure;
-use crate::encode::wire_type;
 use crate::functions::kernel::{Kernel, as_texts, own_error, texts_of};
+use crate::wire_types::wire_type;
 
 /// The call that replaces `binary`, if that concatenates JSON. One operand must have that type; the other may be a literal or a bound
 /// parameter that holds an object or array.

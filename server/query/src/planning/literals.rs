@@ -8,7 +8,7 @@ use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    Between, BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, TryCast,
+    Between, BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast,
 };
 use kalam_link_core::DataType;
 use kalam_link_core::Value;
@@ -17,10 +17,11 @@ use kalam_link_core::cell::{UuidText, parse_uuid, value_from_cell};
 use super::casts::checked_text;
 use super::number_casts::Failure;
 use super::same_names::rewrite_expressions;
-use crate::encode::wire_type;
 use crate::functions::kernel::{Kernel as _, own_error};
 use crate::functions::vectors::VectorArgument;
-use crate::value::embedding_scalar;
+use crate::plan_inspection::compares;
+use crate::scalar_values::embedding_scalar;
+use crate::wire_types::wire_type;
 
 /// Functions that give one of their operands.
 pub(crate) const CHOOSE: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
@@ -138,20 +139,6 @@ fn takes_any_text(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
 pub(super) fn invalid(text: &str, data_type: DataType) -> DataFusionError {
     let shown = text.chars().take(SHOWN_CHARS_MAX).collect();
     own_error(kalam_sql::Error::InvalidValue { shown, data_type })
-}
-
-pub(crate) fn compares(operator: Operator) -> bool {
-    matches!(
-        operator,
-        Operator::Eq
-            | Operator::NotEq
-            | Operator::Lt
-            | Operator::LtEq
-            | Operator::Gt
-            | Operator::GtEq
-            | Operator::IsDistinctFrom
-            | Operator::IsNotDistinctFrom
-    )
 }
 
 /// Brings the literals among expressions of which one is chosen into the form of the others.

@@ -27,6 +27,7 @@ use kalam_sql::RELATIONS_MAX;
 use super::correlated::{exists, joinable, reads_outer, refused, scalar};
 use super::one_row::{OneRow, value};
 use super::values::{has, is_subquery, needs_join};
+use crate::dialect_error::Error;
 
 /// The rule that puts the function in.
 #[derive(Debug)]
@@ -106,7 +107,7 @@ fn exact_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<Logic
     if is_ordering && needs_join(&rewritten.data)? {
         let what =
             "EXISTS, IN, ANY, ALL or a column from outside in a subquery of ORDER BY or OVER";
-        return Err(refused(crate::Error::Unsupported {
+        return Err(refused(Error::Unsupported {
             what: what.to_owned(),
             hint: Some("select it under a name and order by that".to_owned()),
         }));

@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 use crate::error::Error;
-use crate::visible::nearest;
+use crate::name_suggestions::nearest;
 
 /// Patterns of Arrow's types with their SQL names. The first match applies.
 const TYPES: [(&str, &str); 20] = [

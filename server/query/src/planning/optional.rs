@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::plan_inspection::join_type;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{JoinType, Result, Statistics};
@@ -12,34 +13,16 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
-use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::execution_plan::CardinalityEffect;
 use datafusion::physical_plan::filter_pushdown::{FilterDescription, FilterPushdownPhase};
-use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{
     ChildStats, ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan,
     PlanProperties, ReplaceChildrenOptions, StatisticsArgs, replace_children_if_necessary,
 };
 
-/// DataFusion's rules for physical plans, all of which see the joins like that.
-pub(crate) fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
-    let mut rules = PhysicalOptimizer::new().rules;
-    rules.insert(0, Arc::new(OptionalSides));
-    rules
-}
-
-/// How the node joins, if it does so and not by sorting.
-pub(super) fn join_type(node: &Arc<dyn ExecutionPlan>) -> Option<JoinType> {
-    if let Some(join) = node.downcast_ref::<HashJoinExec>() {
-        return Some(*join.join_type());
-    }
-    let join = node.downcast_ref::<NestedLoopJoinExec>()?;
-    Some(*join.join_type())
-}
-
 #[derive(Debug)]
-struct OptionalSides;
+pub(crate) struct OptionalSides;
 
 impl PhysicalOptimizerRule for OptionalSides {
     fn name(&self) -> &'static str {

@@ -10,7 +10,10 @@ use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 
+use super::optional::OptionalSides;
 use super::{held, matched, simplify_conditions, values};
 use crate::cancellation;
 
@@ -72,4 +75,11 @@ impl<R: OptimizerRule> OptimizerRule for Extended<R> {
         cancellation::check()?;
         (self.rewrite)(&self.inner, plan, config)
     }
+}
+
+/// DataFusion's rules for physical plans, all of which see the joins like that.
+pub(crate) fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let mut rules = PhysicalOptimizer::new().rules;
+    rules.insert(0, Arc::new(OptionalSides));
+    rules
 }

@@ -18,8 +18,8 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-use super::literals::compares;
 use super::same_names::rewrite_expressions;
+use crate::plan_inspection::compares;
 
 /// Runs DataFusion's rule on one plan node, with barriers in its conditions.
 pub(super) fn simplify(

@@ -9,7 +9,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{Between, BinaryExpr, Cast, Expr, TryCast};
 
-use super::literals::compares;
+use crate::plan_inspection::compares;
 
 /// A comparison with operands that are constants or casts, without their types; every other expression as it is.
 pub(super) fn untyped(mut expr: Expr) -> Transformed<Expr> {

@@ -11,7 +11,7 @@ use datafusion::physical_expr::expressions::Literal;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExec;
 
-use crate::functions::VALUES_BYTES_MAX;
+use crate::bounds::VALUES_BYTES_MAX;
 
 /// What a row takes in each column at least, roughly.
 const CELL_BYTES: usize = 8;

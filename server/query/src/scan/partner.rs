@@ -15,7 +15,8 @@ use kalam_store::arrow_values::cell_reader;
 use kalam_store::{Direction, Finder, LISTED_ROWS_MAX, Listed, Via};
 use tokio::sync::OnceCell;
 
-use super::{BATCH_ROWS, Scan, external};
+use super::{Scan, external};
+use crate::bounds::BATCH_ROWS;
 
 /// Rows of a side that counts as small.
 const ROWS_MAX: usize = 4_096;

@@ -4,14 +4,13 @@ use datafusion::sql::sqlparser::ast::{
     Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias, TableAliasColumnDef, TableFactor,
     TableWithJoins, Value,
 };
+use kalam_store::arrow_types::SEQ_COLUMN;
 
-use super::Relations;
-use super::merged;
 use super::scopes::Scopes;
 use super::sources::{self, Joining, Part, Source, columns_of, quoted};
-use crate::error::Error;
-use crate::pushdown::SEQ_COLUMN;
-use crate::visible::folded;
+use super::{Relations, merged};
+use crate::dialect_error::Error;
+use crate::identifiers::folded;
 
 /// Whether some tables are joined by the names of columns.
 pub(super) fn joins_by_name(from: &mut TableWithJoins) -> bool {
@@ -54,7 +53,7 @@ pub(super) struct FromReader<'a, R> {
 }
 
 impl<R: Relations> FromReader<'_, R> {
-    pub fn read(&mut self, from: &mut TableWithJoins) -> Result<Vec<Part>, Error> {
+    pub fn read(&mut self, from: &mut TableWithJoins) -> Result<Vec<Part>, R::Error> {
         let mut parts = self.factor(&mut from.relation)?;
         for join in &mut from.joins {
             let right = self.factor(&mut join.relation)?;
@@ -99,7 +98,7 @@ impl<R: Relations> FromReader<'_, R> {
         Ok(left)
     }
 
-    fn factor(&mut self, factor: &mut TableFactor) -> Result<Vec<Part>, Error> {
+    fn factor(&mut self, factor: &mut TableFactor) -> Result<Vec<Part>, R::Error> {
         let named = |alias: &TableAlias| ObjectName::from(vec![alias.name.clone()]);
         let source = match factor {
             TableFactor::Table {
@@ -127,7 +126,8 @@ impl<R: Relations> FromReader<'_, R> {
                     Some(_) if parts.iter().any(has_seq) => {
                         return Err(Error::unsupported(
                             "a name for a whole JOIN in a statement that names _seq",
-                        ));
+                        )
+                        .into());
                     }
                     Some(alias) => unknown(Some(named(alias))),
                 }
@@ -140,7 +140,7 @@ impl<R: Relations> FromReader<'_, R> {
         Ok(vec![Part::Source(source)])
     }
 
-    fn table(&self, name: &ObjectName, alias: Option<&mut TableAlias>) -> Result<Source, Error> {
+    fn table(&self, name: &ObjectName, alias: Option<&mut TableAlias>) -> Result<Source, R::Error> {
         let cte = self.scopes.find(name);
         let has_seq = self.offers_seq && cte.is_none() && self.relations.has_seq(name);
         let mut columns = match cte {

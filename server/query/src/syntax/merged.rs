@@ -8,8 +8,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::sources::{Meaning, Part, meaning, name_of, quoted};
-use crate::error::Error;
-use crate::visible::folded;
+use crate::dialect_error::Error;
+use crate::identifiers::folded;
 
 /// Replaces the names in what follows SELECT, and in ORDER BY.
 pub(super) fn resolve_select(

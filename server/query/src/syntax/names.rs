@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use kalam_sql::plain::NAME_CHARS_MAX;
 
-use crate::visible::folded;
+use crate::identifiers::folded;
 
 /// Names the subqueries after FROM that have none. DataFusion 55 takes equal projections that follow directly upon each
 /// other for one, so that `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM …)` would add 1 only once; a name keeps them

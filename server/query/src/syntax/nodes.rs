@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
 };
 
-use crate::visible::folded;
+use crate::identifiers::folded;
 
 /// The name and the arguments of a call.
 pub(super) fn call_parts(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {

@@ -12,7 +12,7 @@ use kalam_sql::VectorMetric;
 use super::nodes::{binary, call, call_parts, take};
 use super::row_comparisons::RowComparisons;
 use super::series;
-use crate::error::Error;
+use crate::dialect_error::Error;
 
 /// Comes after the result columns have got their names, which are what was written.
 pub(crate) fn spell_out(query: &mut Query) -> Result<(), Error> {

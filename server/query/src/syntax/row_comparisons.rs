@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::ast::{self, BinaryOperator as Op, Expr, UnaryOpe
 use kalam_sql::balanced;
 
 use super::nodes::{binary, call_parts, take};
-use crate::error::Error;
+use crate::dialect_error::Error;
 
 /// Values of rows that are compared by their order. Each makes the expression two levels deeper.
 const ORDERED_VALUES_MAX: usize = 32;

@@ -3,7 +3,7 @@
 use datafusion::sql::sqlparser::ast::{ObjectName, Query};
 
 use super::sources::columns_of;
-use crate::visible::folded;
+use crate::identifiers::folded;
 
 /// A query of WITH.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, ObjectName, Query, SelectItem, SetExpr, TableAlias,
 };
 
-use crate::visible::folded;
+use crate::identifiers::folded;
 
 /// A piece of what `*` shows.
 #[derive(Debug)]

@@ -4,12 +4,12 @@ use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
     WildcardAdditionalOptions,
 };
+use kalam_store::arrow_types::SEQ_COLUMN;
 
 use super::merged::shown;
 use super::sources::{Part, Source, quoted};
-use crate::error::Error;
-use crate::pushdown::SEQ_COLUMN;
-use crate::visible::folded;
+use crate::dialect_error::Error;
+use crate::identifiers::folded;
 
 /// Writes out the wildcards of `select`. `has_outer` tells whether a joined column may be NULL where the other is not.
 pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) -> Result<(), Error> {

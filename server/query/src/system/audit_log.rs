@@ -6,9 +6,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::AuditRecord;
 use kalam_store::meta;
 
+use super::context::SystemContext;
 use super::pages::{self, Open};
 use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -29,7 +29,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &World<'_>) -> Open {
+fn open(world: &SystemContext<'_>) -> Open {
     let snapshot = world.snapshot.clone();
     Arc::new(move || {
         let mut same_time = (0, 0_u32);

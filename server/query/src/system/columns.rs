@@ -3,9 +3,9 @@
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, count, number, optional_text, text};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -27,7 +27,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
     for table in world.catalog.tables().map(|table| &table.def) {
         for (index, column) in table.columns.iter().enumerate() {

@@ -3,9 +3,9 @@
 use kalam_link_core::{DataType, Value};
 use kalam_store::arrow_types::arrow_type;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, text};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -58,7 +58,7 @@ const TYPES: [(DataType, &str, &str); 16] = [
     ),
 ];
 
-fn rows(_: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(_: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |(data_type, sql_name, description): &(DataType, &str, &str)| {
         let kalam_type = format!("{data_type:?}");
         let name = kalam_type.split([' ', '(']).next().unwrap_or_default();

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use kalam_link_core::{DataType, Value};
 
 use super::columns::type_text;
+use super::context::SystemContext;
 use super::{INFORMATION_SCHEMA, Rows, ServerTable, count, number, optional_text, text};
 use crate::encode;
 use crate::error::Error;
-use crate::names::World;
-use crate::visible;
 
 /// The one catalog.
 const CATALOG: &str = "kalamdb";
@@ -56,17 +55,14 @@ pub(super) const COLUMNS: ServerTable = ServerTable {
 };
 
 /// Namespace, name and kind of everything that the caller sees.
-fn visible_tables(world: &World<'_>) -> Vec<(String, String, &'static str)> {
+fn visible_tables(world: &SystemContext<'_>) -> Vec<(String, String, &'static str)> {
     let caller = world.caller;
     let tables = world
         .catalog
         .tables()
         .filter(|table| caller.sees(&table.def))
         .map(|table| (&table.def.id, "BASE TABLE"));
-    let views = world
-        .catalog
-        .views()
-        .filter(|view| visible::sees_view(&world.catalog, caller, view));
+    let views = world.catalog.views().filter(|view| (world.sees_view)(view));
     let own = tables.chain(views.map(|view| (&view.id, "VIEW")));
     let own = own.map(|(id, kind)| (id.namespace.to_string(), id.name.to_string(), kind));
     let servers = super::visible_names(caller);
@@ -76,13 +72,13 @@ fn visible_tables(world: &World<'_>) -> Vec<(String, String, &'static str)> {
     .collect()
 }
 
-fn tables(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn tables(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row =
         |(namespace, name, kind)| vec![text(CATALOG), text(namespace), text(name), text(kind)];
     Ok(visible_tables(world).into_iter().map(row).collect())
 }
 
-fn schemata(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn schemata(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut names = visible_tables(world)
         .into_iter()
         .map(|(namespace, ..)| namespace)
@@ -101,7 +97,7 @@ fn schemata(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .collect())
 }
 
-fn columns(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn columns(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
     for table in world
         .catalog
@@ -123,11 +119,11 @@ fn columns(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
         }
     }
     for view in world.catalog.views() {
-        if !visible::sees_view(&world.catalog, world.caller, view) {
+        if !(world.sees_view)(view) {
             continue;
         }
         // A view whose tables have changed has no columns that could be shown.
-        let Ok(schema) = world.view_schema(view) else {
+        let Ok(schema) = (world.view_schema)(view) else {
             continue;
         };
         let (namespace, table) = (view.id.namespace.as_str(), &view.id.name);

@@ -4,9 +4,9 @@ use kalam_engine::{JobInfo, JobKind, JobStatus};
 use kalam_link_core::{DataType, Value};
 use serde_json::json;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, optional_text, optional_time, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -29,7 +29,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     Ok(world
         .engine
         .cold()
@@ -41,7 +41,7 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
 }
 
 /// What a storage has answered is for administrators; a service sees the code.
-fn row(job: JobInfo, world: &World<'_>) -> Vec<Value> {
+fn row(job: JobInfo, world: &SystemContext<'_>) -> Vec<Value> {
     let node = text(world.engine.snowflakes().node().to_string());
     let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();
     let (result, message) = if job.kind == JobKind::Index {

@@ -6,9 +6,9 @@ use kalam_engine::live::LiveInfo;
 use kalam_link_core::{DataType, Role, Value};
 use kalam_model::{Caller, Timestamp};
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, natural, optional_time, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -57,7 +57,7 @@ pub(crate) fn visible(engine: &Engine, caller: &Caller) -> Result<Vec<LiveInfo>,
     Ok(visible)
 }
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let node = world.engine.snowflakes().node().to_string();
     let row = |info: LiveInfo| {
         vec![

@@ -12,9 +12,9 @@ use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Error, Slice, Snapshot};
 use serde_json::json;
 
+use super::context::SystemContext;
 use super::pages::Open;
 use super::{Rows, SYSTEM, ServerTable, count, natural, optional_time, text};
-use crate::names::World;
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[
     ("namespace_id", DataType::Text),
@@ -38,7 +38,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &World<'_>) -> Open {
+fn open(world: &SystemContext<'_>) -> Open {
     let (snapshot, catalog) = (world.snapshot.clone(), Arc::clone(&world.catalog));
     Arc::new(move || {
         let mut pages = Pages::new(snapshot.clone(), catalog.tables().cloned().collect());

@@ -2,9 +2,9 @@
 
 use kalam_link_core::{DataType, Value};
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, count, optional_text, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -20,7 +20,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |namespace: &std::sync::Arc<kalam_model::NamespaceDef>| {
         vec![
             text(namespace.name.as_str()),

@@ -1,12 +1,10 @@
-//! `system.queries` and KILL QUERY. Administrators see and kill all queries, and everybody else their own.
+//! `system.queries`. Administrators see all queries, and everybody else their own.
 
 use kalam_link_core::{DataType, Value};
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
-use crate::call::Call;
 use crate::error::Error;
-use crate::names::World;
-use crate::result::Answer;
 use crate::running_queries::{QueryInfo, RunningQueries};
 
 pub(super) const TABLE: ServerTable = ServerTable {
@@ -24,7 +22,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |query: QueryInfo| {
         let status = if query.token.is_cancelled() {
             "cancelling"
@@ -45,22 +43,4 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let queries = queries.ok_or(Error::internal("the list of running queries is missing"))?;
     let visible = queries.visible_to(world.caller);
     Ok(visible.into_iter().map(row).collect())
-}
-
-/// A query that the caller cannot see is reported as not found.
-pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
-    let visible = call.inner.planner.queries().visible_to(call.caller);
-    let query = visible
-        .into_iter()
-        .find(|query| query.id == id)
-        .ok_or_else(|| kalam_engine::Error::NotFound {
-            kind: "query",
-            name: id.to_owned(),
-        })?;
-    query.token.cancel();
-    if query.user != call.caller.user {
-        call.audit("KILL_QUERY", query.user.as_str(), "success")
-            .await?;
-    }
-    Ok(call.message(format!("Query killed: {id}")))
 }

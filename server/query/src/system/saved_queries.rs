@@ -4,9 +4,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{QueryList, SavedQuery};
 use kalam_store::meta;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -26,7 +26,7 @@ pub(super) const HISTORY: ServerTable = ServerTable {
     ..TABLE
 };
 
-fn rows(world: &World<'_>, list: QueryList) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>, list: QueryList) -> Result<Vec<Vec<Value>>, Error> {
     let row = |query: SavedQuery| {
         vec![
             text(query.name),

@@ -4,9 +4,9 @@ use kalam_engine::live::ServedTable;
 use kalam_link_core::{Role, UserId};
 use kalam_model::{Caller, Row};
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, TABLES, counted, find};
 use crate::error::Error;
-use crate::names::World;
 
 /// The key of each table.
 const KEYS: &[(&str, &[&str])] = &[
@@ -62,7 +62,7 @@ pub(crate) fn reader() -> Caller {
 }
 
 /// The rows of a table of `system`, as [`reader`] sees them.
-pub(crate) fn rows(world: &World<'_>, name: &str) -> Result<Vec<Row>, Error> {
+pub(crate) fn rows(world: &SystemContext<'_>, name: &str) -> Result<Vec<Row>, Error> {
     let table = find(SYSTEM, name).ok_or_else(|| Error::TableNotFound {
         name: format!("{SYSTEM}.{name}"),
         suggestion: None,

@@ -5,9 +5,9 @@ use kalam_engine::live::SessionInfo;
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Caller, Timestamp};
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -24,7 +24,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let row = |session: SessionInfo| {
         vec![
             text(session.session_id),

@@ -3,9 +3,9 @@
 use kalam_link_core::{DataType, Value};
 use kalam_segment::Files;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, text};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -17,7 +17,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let store = world.engine.store().statistics();
     let uptime_s = (world.now.0 - world.facts.started_at.0).max(0) / 1_000_000;
     let catalog = &world.catalog;
@@ -59,8 +59,7 @@ fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .into_iter()
         .chain(
             world
-                .plans
-                .metrics()
+                .plan_cache_metrics
                 .map(|(name, count)| (name, count.to_string())),
         )
         .map(|(name, value)| vec![text(name), text(value)])

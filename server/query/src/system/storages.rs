@@ -5,9 +5,9 @@ use kalam_model::{Namespace, StorageDef, StorageKind, TableOptions, Templates};
 use kalam_segment::Files;
 use kalam_store::meta::STORAGES;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, optional_text, optional_time, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -27,7 +27,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let folder = world
         .engine
         .store()

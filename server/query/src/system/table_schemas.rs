@@ -2,10 +2,10 @@
 
 use kalam_link_core::{DataType, Value};
 
+use super::context::SystemContext;
 use super::tables::{self, table_columns};
 use super::{Rows, SYSTEM, ServerTable};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -19,7 +19,7 @@ pub(super) const SCHEMAS: ServerTable = ServerTable {
     ..TABLE
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
     for table in world.catalog.tables() {
         for version in &table.history {

@@ -8,10 +8,10 @@ use kalam_store::cold::{self, Summary};
 use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Slice, Snapshot};
 
+use super::context::SystemContext;
 use super::pages::Open;
 use super::{Rows, SYSTEM, ServerTable, natural, text};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -30,7 +30,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &World<'_>) -> Open {
+fn open(world: &SystemContext<'_>) -> Open {
     let snapshot = world.snapshot.clone();
     let tables: Vec<_> = world
         .catalog

@@ -4,9 +4,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::TableDef;
 use serde_json::json;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, number, optional_text, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 /// Also of `system.schemas`, which has one column more.
 macro_rules! table_columns {
@@ -39,7 +39,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     Ok(world
         .catalog
         .tables()

@@ -3,9 +3,9 @@
 use kalam_link_core::{DataType, Value};
 use kalam_store::topic::progress;
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, natural, number, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -20,7 +20,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let (snapshot, mut rows) = (world.engine.snapshot(), Vec::new());
     for def in world.catalog.topics().all() {
         for partition in def.all_partitions() {

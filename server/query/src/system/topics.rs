@@ -6,9 +6,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::topic::{TopicDef, TopicSource};
 use serde_json::{Value as Json, json};
 
+use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, count, natural, number, optional_time, text, time};
 use crate::error::Error;
-use crate::names::World;
 
 const COLUMNS: &[(&str, DataType)] = &[
     ("topic_id", DataType::Text),
@@ -49,7 +49,7 @@ pub(crate) fn rows_of_topics(engine: &Engine, catalog: &Catalog) -> Result<Vec<V
         .collect()
 }
 
-fn rows(world: &World<'_>) -> Result<Vec<Vec<Value>>, Error> {
+fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = Vec::new();
     for def in world.catalog.topics().all() {
         let status = world.engine.topic_status(def)?;

@@ -7,9 +7,9 @@ use kalam_link_core::{DataType, Value};
 use kalam_model::{Impersonation, Role, Timestamp, UserRecord};
 use kalam_store::meta;
 
+use super::context::SystemContext;
 use super::pages::{self, Open};
 use super::{Rows, SYSTEM, ServerTable, number, optional_text, optional_time, text, time};
-use crate::names::World;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,
@@ -35,7 +35,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::Pages(open),
 };
 
-fn open(world: &World<'_>) -> Open {
+fn open(world: &SystemContext<'_>) -> Open {
     let (engine, now) = (Arc::clone(world.engine), world.now);
     let snapshot = world.snapshot.clone();
     Arc::new(move || {

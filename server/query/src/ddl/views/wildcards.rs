@@ -7,10 +7,10 @@ use kalam_sql::ast::{
 };
 
 use crate::call::Call;
-use crate::context::StatementContext;
 use crate::error::Error;
+use crate::identifiers::folded;
+use crate::statement_context::StatementContext;
 use crate::syntax::name_subqueries;
-use crate::visible::folded;
 
 /// Writes out every wildcard that gives columns of the whole query.
 pub(super) async fn write_out(

@@ -21,8 +21,7 @@ use datafusion::physical_plan::joins::{
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{StreamExt as _, stream};
 
-use crate::cancellation;
-use crate::running_queries::Registration;
+use crate::cancellation::{self, CancellationHandle};
 
 /// Runs a partition of `operator`. Before each batch, it stops if the query was cancelled, and yields if its time slice is over.
 pub(super) fn execute(
@@ -30,7 +29,9 @@ pub(super) fn execute(
     partition: usize,
     context: Arc<TaskContext>,
 ) -> Result<SendableRecordBatchStream> {
-    let query = context.session_config().get_extension::<Registration>();
+    let query = context
+        .session_config()
+        .get_extension::<CancellationHandle>();
     let query = query.ok_or_else(|| internal_datafusion_err!("the query is not registered"))?;
     let mut batches = operator.execute(partition, context)?;
     let schema = batches.schema();

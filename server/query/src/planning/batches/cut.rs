@@ -15,7 +15,7 @@ use datafusion::physical_plan::unnest::ListUnnest;
 use futures::{TryStreamExt as _, stream};
 
 use super::sizes::{largest, lists};
-use crate::functions::VALUES_BYTES_MAX;
+use crate::bounds::VALUES_BYTES_MAX;
 
 /// Bytes of what `subqueries` gave. Each is one value, which expressions repeat for every row.
 pub(super) fn subquery_bytes(subqueries: &[Arc<dyn PhysicalExpr>]) -> usize {

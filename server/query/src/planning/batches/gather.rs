@@ -13,7 +13,7 @@ use futures::stream::{self, Fuse};
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::sizes::batch_bytes;
-use crate::functions::VALUES_BYTES_MAX;
+use crate::bounds::VALUES_BYTES_MAX;
 
 /// The same rows in batches of `rows` rows, or of fewer if these are large.
 pub(super) fn gathered(input: SendableRecordBatchStream, rows: usize) -> SendableRecordBatchStream {

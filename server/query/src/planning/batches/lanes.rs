@@ -29,8 +29,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
 
 use super::sizes::row_bytes;
-use crate::functions::VALUES_BYTES_MAX;
-use crate::planning::optional::join_type;
+use crate::bounds::VALUES_BYTES_MAX;
+use crate::plan_inspection::join_type;
 
 /// By how many bits the batches of a lane have fewer rows than usual: 8,192, 256, 16 and 1.
 const LANES: [u32; 4] = [0, 5, 9, 13];

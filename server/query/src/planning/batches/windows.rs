@@ -32,8 +32,7 @@ use parking_lot::Mutex;
 
 use super::sizes::{columns_bytes, has_any_size, largest, total, value_bytes};
 use super::{Bound, cut, subqueries, with_input};
-use crate::functions::VALUES_BYTES_MAX;
-use crate::scan::BATCH_ROWS;
+use crate::bounds::{BATCH_ROWS, VALUES_BYTES_MAX};
 use crate::{cancellation, memory};
 
 /// What a row takes beside its values, roughly: their offsets, and results before they are a column.

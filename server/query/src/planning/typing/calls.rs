@@ -23,7 +23,7 @@ use crate::functions::series::SeriesValues;
 use crate::functions::text::{TimestampInText, Upper};
 use crate::functions::times::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
 use crate::planning::literals::CHOOSE;
-use crate::value::decimal_scalar;
+use crate::scalar_values::decimal_scalar;
 
 /// Gives what takes the place of the call, if anything does.
 pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<Option<Expr>> {

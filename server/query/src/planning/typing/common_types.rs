@@ -8,12 +8,11 @@ use kalam_sql::BesideDecimal;
 use kalam_sql::decimals::Digits;
 
 use super::operand::Operand;
-use crate::encode::wire_type_of;
 use crate::functions::decimals::{decimal_type, digits_of};
 use crate::functions::kernel::{Kernel as _, own_error};
 use crate::functions::times::{INTERVAL, TIMESTAMP, ToInterval, time_type};
-use crate::params;
-use crate::value::decimal_scalar;
+use crate::scalar_values::{column, decimal_scalar};
+use crate::wire_types::wire_type_of;
 
 /// Why operands meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,10 +173,9 @@ fn meet_times(operands: &mut [Operand<'_>], meeting: Meeting) {
             (_, ArrowType::Timestamp(TimeUnit::Microsecond, _)) => {}
             // Other forms than ours, nanoseconds among them, are left to DataFusion.
             (Some(text), _) => {
-                if let Ok(Value::DateTime(micros)) = kalam_sql::coerce(
-                    Value::Text(text.to_owned()),
-                    &params::column(DataType::DateTime),
-                ) {
+                if let Ok(Value::DateTime(micros)) =
+                    kalam_sql::coerce(Value::Text(text.to_owned()), &column(DataType::DateTime))
+                {
                     operand.replace(ScalarValue::TimestampMicrosecond(Some(micros), None));
                     operand.cast(&target);
                 }

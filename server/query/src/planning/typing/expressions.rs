@@ -19,8 +19,8 @@ use super::operand::{Operand, Origin, Typed, decimal_literal};
 use super::{Input, Settled, calls};
 use crate::functions::decimals::{DecimalOperator, decimal_type, digits_of};
 use crate::functions::kernel::Kernel as _;
+use crate::plan_inspection::compares;
 use crate::planning::json_concat::json_concat;
-use crate::planning::literals::compares;
 
 const ARITHMETIC: [(Operator, Arithmetic); 5] = [
     (Operator::Plus, Arithmetic::Add),

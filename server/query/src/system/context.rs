@@ -1,0 +1,31 @@
+//! The server state from which the rows of system tables are built.
+
+use std::sync::Arc;
+
+use arrow::datatypes::SchemaRef;
+use datafusion::execution::context::SessionState;
+use kalam_engine::{Catalog, Engine};
+use kalam_model::{Caller, Timestamp, ViewDef};
+use kalam_store::Snapshot;
+
+use crate::error::Error;
+use crate::server_facts::ServerFacts;
+
+/// The inputs of a system table, as seen by one statement. The planner fills it in, so this module need not import the planner.
+pub(crate) struct SystemContext<'a> {
+    pub engine: &'a Arc<Engine>,
+    pub facts: &'a ServerFacts,
+    pub caller: &'a Caller,
+    pub now: Timestamp,
+    pub state: &'a SessionState,
+    pub snapshot: Snapshot,
+    pub catalog: Arc<Catalog>,
+    /// The counters of the plan cache, by metric name.
+    pub plan_cache_metrics: [(&'static str, u64); 4],
+    /// Whether only the columns of the table are needed, and not its rows.
+    pub is_describing: bool,
+    /// Returns whether the caller may read everything that a view reads.
+    pub sees_view: &'a dyn Fn(&ViewDef) -> bool,
+    /// Plans a view and returns its columns.
+    pub view_schema: &'a dyn Fn(&ViewDef) -> Result<SchemaRef, Error>,
+}
