@@ -76,12 +76,13 @@ impl<S: Subscriber> Layer<S> for Keep {
 }
 
 /// The log targets of this workspace's crates.
-const OURS: [&str; 7] = [
+const OURS: [&str; 8] = [
     "kalam_link_core",
     "kalam_model",
     "kalam_sql",
     "kalam_store",
     "kalam_engine",
+    "kalam_dialect",
     "kalam_query",
     "kalam_server",
 ];

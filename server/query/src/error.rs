@@ -1,9 +1,12 @@
 //! Everything that can go wrong with a statement, and the code, message and hint that the client gets.
 
+mod datafusion_messages;
+pub(crate) mod from_datafusion;
+pub(crate) mod name_suggestions;
+
+use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::NameError;
-
-use crate::dialect_error::Error as DialectError;
 
 /// Why a statement failed.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use arrow::record_batch::RecordBatch;
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt, stream};
 use kalam_engine::Engine;
 use kalam_link_core::http::SqlRequest;
 use kalam_link_core::{Field, ServerError};
@@ -15,19 +15,21 @@ use kalam_model::{Caller, Namespace, Timestamp};
 use kalam_sql::Spread;
 use kalam_sql::statement::Statement;
 
-use crate::cache::{Prepared, Script, StatementCache};
-use crate::call::{Call, Inner, RequestMeta};
+use crate::context::id_generator::Ids;
+use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
-use crate::ids::Ids;
-use crate::kill_query;
 use crate::limits::{Limits, Room};
-use crate::requests::RequestKey;
-use crate::result::{self, Answer};
-use crate::select::{Planner, Selection};
-use crate::server_facts::ServerFacts;
-use crate::unsent::UnsentAnswers;
-use crate::{
-    api_keys, cold_tier, ddl, dml, encode, live, read, saved_queries, topics, transaction, users,
+use crate::output::json_encoding;
+use crate::output::result::{self, Answer};
+use crate::output::unsent_responses::UnsentAnswers;
+use crate::planner::{Planner, Selection};
+use crate::prepared::statement_cache::{Prepared, Script, StatementCache};
+use crate::read;
+use crate::request::idempotency::RequestKey;
+use crate::request::statement_env::{Call, Inner, RequestMeta};
+use crate::statements::{
+    api_keys, cold_tier, ddl, dml, kill_query, live_queries, saved_queries, topics, transaction,
+    users,
 };
 
 /// What a request gave: a result per statement, up to the one that failed.
@@ -245,7 +247,7 @@ impl Executor {
             stream: batches,
         } = selection;
         let batches = batches
-            .map(|batch| batch.and_then(encode::parts))
+            .map(|batch| batch.and_then(json_encoding::parts))
             .flat_map(|parts| match parts {
                 Ok(parts) => stream::iter(parts.into_iter().map(Ok).collect::<Vec<_>>()),
                 Err(error) => stream::iter(vec![Err(error.to_server_error())]),
@@ -323,7 +325,7 @@ impl Call<'_> {
             }
             Statement::Subscribe(subscription) => {
                 prepared.check_params(self.params)?;
-                live::subscribe(self, subscription)
+                live_queries::subscribe(self, subscription)
             }
             other => {
                 if !self.params.is_empty() {
@@ -349,7 +351,9 @@ impl Call<'_> {
             } => ddl::namespaces::remove(self, name, *if_exists, *cascade).await,
             Statement::ShowNamespaces => Ok(ddl::namespaces::show(self)),
             Statement::CreateTable(create) => ddl::tables::create(self, create).await,
-            Statement::AlterTable { table, change } => ddl::alter::run(self, table, change).await,
+            Statement::AlterTable { table, change } => {
+                ddl::alter_table::run(self, table, change).await
+            }
             Statement::DropTable {
                 table,
                 kind,
@@ -359,11 +363,13 @@ impl Call<'_> {
             Statement::DropView { view, if_exists } => {
                 ddl::views::remove(self, view, *if_exists).await
             }
-            Statement::ShowTables { namespace } => ddl::show::tables(self, namespace.as_deref()),
-            Statement::Describe { table, history } => {
-                ddl::show::describe(self, table, *history).await
+            Statement::ShowTables { namespace } => {
+                ddl::show_tables::tables(self, namespace.as_deref())
             }
-            Statement::ShowStats { table } => ddl::show::stats(self, table).await,
+            Statement::Describe { table, history } => {
+                ddl::show_tables::describe(self, table, *history).await
+            }
+            Statement::ShowStats { table } => ddl::show_tables::stats(self, table).await,
             Statement::Index(statement) => ddl::indexes::run(self, statement).await,
             Statement::Policy(statement) => ddl::policies::run(self, statement).await,
             Statement::Storage(statement) => cold_tier::run(self, statement).await,
@@ -372,9 +378,9 @@ impl Call<'_> {
             Statement::DropUser { user, if_exists } => users::remove(self, user, *if_exists).await,
             Statement::RestoreUser { user } => users::restore(self, user).await,
             Statement::ApiKey(statement) => api_keys::run(self, statement).await,
-            Statement::KillLiveQuery { id } => live::kill(self, id).await,
+            Statement::KillLiveQuery { id } => live_queries::kill(self, id).await,
             Statement::KillQuery { id } => kill_query::kill(self, id).await,
-            Statement::KillSession { id } => live::kill_session(self, id).await,
+            Statement::KillSession { id } => live_queries::kill_session(self, id).await,
             Statement::SavedQuery(statement) => saved_queries::run(self, statement).await,
             Statement::Topic(statement) => topics::run(self, statement).await,
             Statement::Unsupported { what } => Err(Error::unsupported(what.clone())),

@@ -1,73 +1,47 @@
-//! SQL in, results out: parsing, rights, routing, planning and the conditional writes.
+//! Executes SQL: takes the text and parameters of a request, checks the caller's permissions and returns encoded results.
 //!
-//! Reads and writes by primary key go straight to the engine ([`point`]), and so do plain queries of few rows ([`direct`]);
-//! everything else is planned by DataFusion. This is the only crate that knows DataFusion.
+//! Reads and writes by primary key go straight to the engine, and so do simple queries that read few rows. DataFusion plans
+//! every other query, with the semantics that `kalam-dialect` gives it.
+//!
+//! The modules are layers, listed from top to bottom. A module may import only the modules below it.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `executor` | Runs the statements of a request. |
+//! | `statements` | Executes DDL, INSERT, UPDATE, DELETE, transactions and administrative statements. |
+//! | `read` | Executes SELECT and EXPLAIN: by primary key, directly, or through the planner. |
+//! | `prepared` | Caches parsed statements and the forms compiled from them. |
+//! | `write_set` | Collects the pending writes of a statement or transaction. |
+//! | `request` | Holds the environment of a statement, the idempotency key and the audit record. |
+//! | `planner` | Plans and runs queries with DataFusion. |
+//! | `names` | Resolves table and view names with the permissions of the caller. |
+//! | `system` | Builds the tables of `system` and `information_schema`. |
+//! | `context` | Holds shared state: the read view, running queries and facts about the server. |
+//! | `output` | Encodes results as JSON or Arrow. |
+//! | `limits` | Defines the limits on time, memory and result size. |
+//! | `error` | Defines the error type and translates DataFusion's errors. |
 
-mod api_keys;
-mod bounds;
-mod cache;
-mod call;
-mod cancellation;
-mod clauses;
-mod cold_tier;
 mod context;
-mod ddl;
-mod dialect_error;
-mod direct;
-mod direct_plan;
-mod dml;
-mod due_audit;
-mod encode;
 mod error;
 mod executor;
-mod functions;
-mod identifiers;
-mod ids;
-mod key_filter;
-mod kill_query;
 mod limits;
-mod live;
-mod memory;
-mod name_suggestions;
 mod names;
-mod params;
-mod plan_cache;
-mod plan_inspection;
-mod planning;
-mod point;
-mod pushdown;
+mod output;
+mod planner;
+mod prepared;
 mod read;
-mod read_view;
-mod requests;
-mod resolve;
-mod result;
-mod running_queries;
-mod saved_queries;
-mod scalar_values;
-mod scan;
-mod select;
-mod server_facts;
-mod statement_context;
-mod syntax;
+mod request;
+mod statements;
 mod system;
-mod table;
-mod ties;
-mod topics;
-mod transaction;
-mod unsent;
-mod users;
-mod value;
-mod visible;
-mod wire_types;
-mod written;
+mod write_set;
 
-pub use call::{RequestMeta, WsOrigin};
-pub use encode::ndjson_rows;
+pub use context::server_facts::{LogLine, MetricsSample, Recent, ServerFacts, SettingRow};
 pub use error::Error;
 pub use executor::{Executor, Outcome, RowStream};
 pub use kalam_sql::RoundedParams;
 pub use limits::Limits;
-pub use result::{EncodedColumns, EncodedRows};
-pub use server_facts::{LogLine, MetricsSample, Recent, ServerFacts, SettingRow};
-pub use unsent::Unsent;
-pub use written::{rounded_params, write_out_rounded};
+pub use output::json_encoding::ndjson_rows;
+pub use output::result::{EncodedColumns, EncodedRows};
+pub use output::unsent_responses::Unsent;
+pub use request::rounded_parameters::{rounded_params, write_out_rounded};
+pub use request::statement_env::{RequestMeta, WsOrigin};

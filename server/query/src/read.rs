@@ -1,5 +1,8 @@
 //! SELECT and EXPLAIN: by key or directly where that will do, else through the planner, all in one snapshot.
 
+mod direct_query;
+pub(crate) mod point_lookup;
+
 use std::sync::Arc;
 
 use arrow::array::{RecordBatch, StringArray};
@@ -9,15 +12,15 @@ use kalam_link_core::Value;
 use kalam_sql::ast;
 use kalam_sql::statement::Statement;
 
-use crate::cache::Prepared;
-use crate::call::Call;
-use crate::direct_plan::{DirectPlan, tables_of};
+use crate::context::read_view::Moment;
+use crate::context::statement_context::StatementContext;
 use crate::error::Error;
-use crate::read_view::Moment;
-use crate::result::{self, Answer};
-use crate::select::{ExplainMode, Selection};
-use crate::statement_context::StatementContext;
-use crate::{encode, point, value};
+use crate::output::result::{self, Answer};
+use crate::output::{arrow_conversion, json_encoding};
+use crate::planner::{ExplainMode, Selection};
+use crate::prepared::direct_plan::{DirectPlan, tables_of};
+use crate::prepared::statement_cache::Prepared;
+use crate::request::statement_env::Call;
 
 /// A stream may wait long for its reader. Larger ones come from the planner, which counts their memory.
 const UNCOUNTED_BYTES_MAX: usize = 1 << 20;
@@ -32,7 +35,7 @@ pub(crate) async fn answer(
             .await;
     };
     let moment = call.moment();
-    match point::select(call, &moment, prepared, query).await? {
+    match point_lookup::select(call, &moment, prepared, query).await? {
         Some(answer) => result::admitted(answer, &call.inner.unsent),
         None => Box::pin(search(call, moment, prepared, query)).await,
     }
@@ -62,9 +65,13 @@ pub(crate) async fn batches(
     let moment = call.moment();
     if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
         && let Some(rows) = plan.values(call, &moment).await?
-        && rows.iter().map(|row| value::row_bytes(row)).sum::<usize>() <= UNCOUNTED_BYTES_MAX
+        && rows
+            .iter()
+            .map(|row| arrow_conversion::row_bytes(row))
+            .sum::<usize>()
+            <= UNCOUNTED_BYTES_MAX
     {
-        let (schema, batch) = value::batch_of(plan.fields(), &rows)?;
+        let (schema, batch) = arrow_conversion::batch_of(plan.fields(), &rows)?;
         let stream = stream::iter((!rows.is_empty()).then_some(Ok(batch))).boxed();
         return Ok(Selection {
             fields: plan.fields().to_vec(),
@@ -163,7 +170,7 @@ pub(crate) async fn collect(call: &Call<'_>, selection: Selection) -> Result<Ans
         }
         row_count += batch.num_rows() as u64;
         call.room.check(row_count, encoded.len())?;
-        encode::json_rows(&batch, call.meta.bytes, &call.room, &mut encoded)?;
+        json_encoding::json_rows(&batch, call.meta.bytes, &call.room, &mut encoded)?;
         let counted = memory.try_resize(encoded.len());
         counted.map_err(|_| call.inner.planner.out_of_memory())?;
     }

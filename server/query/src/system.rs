@@ -11,14 +11,14 @@ pub(crate) mod indexes;
 mod information_schema;
 mod jobs;
 pub(crate) mod live;
+pub(crate) mod live_query_source;
 pub(crate) mod manifest;
 mod metrics;
 mod namespaces;
-mod pages;
+mod paged_table;
 pub(crate) mod policies;
 mod queries;
 mod saved_queries;
-pub(crate) mod served;
 mod server_logs;
 pub(crate) mod sessions;
 mod settings;
@@ -35,12 +35,14 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
+use kalam_dialect::memory;
 use kalam_link_core::{DataType, Field, Value};
 use kalam_model::name::RESERVED_NAMESPACES;
 use kalam_model::{Caller, Role, Timestamp};
 
 use crate::error::Error;
-use crate::{memory, planning, value};
+use crate::error::from_datafusion::told;
+use crate::output::arrow_conversion;
 use context::SystemContext;
 
 pub(crate) const SYSTEM: &str = "system";
@@ -59,7 +61,7 @@ enum Rows {
     /// All at once, when a statement is planned.
     All(fn(&SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error>),
     /// While it runs.
-    Pages(fn(&SystemContext<'_>) -> pages::Open),
+    Pages(fn(&SystemContext<'_>) -> paged_table::Open),
 }
 
 /// Tables of `system` whose rows depend on the caller.
@@ -172,11 +174,11 @@ pub(crate) fn source(
         return Ok(None);
     };
     let rows = match &table.rows {
-        Rows::Pages(open) => return pages::table(table.fields(), open(world)).map(Some),
+        Rows::Pages(open) => return paged_table::table(table.fields(), open(world)).map(Some),
         Rows::All(_) if world.is_describing => Vec::new(),
         Rows::All(rows) => rows(world)?,
     };
-    let (schema, batch) = value::batch_of(&table.fields(), &rows)?;
+    let (schema, batch) = arrow_conversion::batch_of(&table.fields(), &rows)?;
     Ok(Some(Arc::new(
         MemTable::try_new(schema, vec![vec![batch]]).map_err(Error::foreign)?,
     )))
@@ -184,8 +186,8 @@ pub(crate) fn source(
 
 /// Counts a row of a table that may not fit into memory, before the next one is read.
 fn counted(world: &SystemContext<'_>, row: Vec<Value>) -> Result<Vec<Value>, Error> {
-    match memory::add_constant(value::row_bytes(&row)) {
-        Some(Err(error)) => Err(planning::told(error, world.state)),
+    match memory::add_constant(arrow_conversion::row_bytes(&row)) {
+        Some(Err(error)) => Err(told(error, world.state)),
         _ => Ok(row),
     }
 }

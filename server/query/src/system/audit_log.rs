@@ -7,7 +7,7 @@ use kalam_model::AuditRecord;
 use kalam_store::meta;
 
 use super::context::SystemContext;
-use super::pages::{self, Open};
+use super::paged_table::{self, Open};
 use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
 
 pub(super) const TABLE: ServerTable = ServerTable {
@@ -33,7 +33,7 @@ fn open(world: &SystemContext<'_>) -> Open {
     let snapshot = world.snapshot.clone();
     Arc::new(move || {
         let mut same_time = (0, 0_u32);
-        pages::of_records(&meta::AUDIT, &snapshot, move |record| {
+        paged_table::of_records(&meta::AUDIT, &snapshot, move |record| {
             same_time = if same_time.0 == record.at.0 {
                 (record.at.0, same_time.1 + 1)
             } else {

@@ -8,8 +8,8 @@ use kalam_engine::{Catalog, Engine};
 use kalam_model::{Caller, Timestamp, ViewDef};
 use kalam_store::Snapshot;
 
+use crate::context::server_facts::ServerFacts;
 use crate::error::Error;
-use crate::server_facts::ServerFacts;
 
 /// The inputs of a system table, as seen by one statement. The planner fills it in, so this module need not import the planner.
 pub(crate) struct SystemContext<'a> {

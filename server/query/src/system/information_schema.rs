@@ -7,8 +7,8 @@ use kalam_link_core::{DataType, Value};
 use super::columns::type_text;
 use super::context::SystemContext;
 use super::{INFORMATION_SCHEMA, Rows, ServerTable, count, number, optional_text, text};
-use crate::encode;
 use crate::error::Error;
+use crate::output::json_encoding;
 
 /// The one catalog.
 const CATALOG: &str = "kalamdb";
@@ -127,7 +127,7 @@ fn columns(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
             continue;
         };
         let (namespace, table) = (view.id.namespace.as_str(), &view.id.name);
-        for field in encode::fields_of(&schema) {
+        for field in json_encoding::fields_of(&schema) {
             let described =
                 Described::bare(namespace, table, &field.name, field.index, field.data_type);
             rows.push(column_row(&described));

@@ -13,7 +13,7 @@ use kalam_store::{Error, Slice, Snapshot};
 use serde_json::json;
 
 use super::context::SystemContext;
-use super::pages::Open;
+use super::paged_table::Open;
 use super::{Rows, SYSTEM, ServerTable, count, natural, optional_time, text};
 
 pub(crate) const COLUMNS: &[(&str, DataType)] = &[

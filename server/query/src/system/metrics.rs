@@ -3,7 +3,7 @@
 use kalam_link_core::{DataType, Value};
 
 use super::{Rows, SYSTEM, ServerTable, count, natural, time};
-use crate::server_facts::MetricsSample;
+use crate::context::server_facts::MetricsSample;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,

@@ -4,8 +4,8 @@ use kalam_link_core::{DataType, Value};
 
 use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, optional_text, text, time};
+use crate::context::running_queries::{QueryInfo, RunningQueries};
 use crate::error::Error;
-use crate::running_queries::{QueryInfo, RunningQueries};
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,

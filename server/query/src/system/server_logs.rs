@@ -3,7 +3,7 @@
 use kalam_link_core::{DataType, Value};
 
 use super::{Rows, SYSTEM, ServerTable, natural, number, optional_text, text, time};
-use crate::server_facts::LogLine;
+use crate::context::server_facts::LogLine;
 
 pub(super) const TABLE: ServerTable = ServerTable {
     namespace: SYSTEM,

@@ -9,7 +9,7 @@ use kalam_store::list_slices::{Census, Having};
 use kalam_store::{Slice, Snapshot};
 
 use super::context::SystemContext;
-use super::pages::Open;
+use super::paged_table::Open;
 use super::{Rows, SYSTEM, ServerTable, natural, text};
 use crate::error::Error;
 

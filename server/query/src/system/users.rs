@@ -8,7 +8,7 @@ use kalam_model::{Impersonation, Role, Timestamp, UserRecord};
 use kalam_store::meta;
 
 use super::context::SystemContext;
-use super::pages::{self, Open};
+use super::paged_table::{self, Open};
 use super::{Rows, SYSTEM, ServerTable, number, optional_text, optional_time, text, time};
 
 pub(super) const TABLE: ServerTable = ServerTable {
@@ -41,7 +41,7 @@ fn open(world: &SystemContext<'_>) -> Open {
     Arc::new(move || {
         let engine = Arc::clone(&engine);
         engine.live().note_seen();
-        pages::of_records(&meta::USERS, &snapshot, move |user| row(user, &engine, now))
+        paged_table::of_records(&meta::USERS, &snapshot, move |user| row(user, &engine, now))
     })
 }
 

@@ -11,7 +11,7 @@ struct Allowed {
     heavy: &'static [&'static str],
 }
 
-const TABLE: [Allowed; 14] = [
+const TABLE: [Allowed; 15] = [
     Allowed {
         package: "kalam-link-core",
         ours: &[],
@@ -71,6 +71,11 @@ const TABLE: [Allowed; 14] = [
         heavy: &["tokio"],
     },
     Allowed {
+        package: "kalam-dialect",
+        ours: &["kalam-link-core", "kalam-model", "kalam-sql", "kalam-store"],
+        heavy: &["datafusion", "arrow", "futures"],
+    },
+    Allowed {
         package: "kalam-query",
         ours: &[
             "kalam-link-core",
@@ -79,6 +84,7 @@ const TABLE: [Allowed; 14] = [
             "kalam-segment",
             "kalam-store",
             "kalam-engine",
+            "kalam-dialect",
         ],
         heavy: &["datafusion", "arrow", "tokio", "futures"],
     },
@@ -222,7 +228,11 @@ fn uses(folders: &[&str], words: &[&str]) -> Vec<String> {
 #[test]
 fn i14_queries_and_live_loads_do_not_know_where_a_row_lies() {
     check(&uses(
-        &["server/query/src", "server/engine/src/live"],
+        &[
+            "server/query/src",
+            "server/dialect/src",
+            "server/engine/src/live",
+        ],
         &[
             "hot::",
             "HotScan",

@@ -1,0 +1,7 @@
+//! Helpers that the other modules of this crate share.
+
+pub(crate) mod identifiers;
+pub(crate) mod plan_inspection;
+pub(crate) mod preserve_column_names;
+pub(crate) mod scalar_values;
+pub(crate) mod wire_types;

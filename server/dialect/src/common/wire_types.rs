@@ -1,0 +1,67 @@
+//! Maps Arrow types to the KalamDB types that clients see.
+
+use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
+use kalam_link_core::DataType;
+use kalam_store::arrow_types::TYPE_METADATA;
+
+/// The type that the wire names for an Arrow column.
+pub fn wire_type(field: &ArrowField) -> DataType {
+    let named = field
+        .metadata()
+        .get(TYPE_METADATA)
+        .and_then(|json| serde_json::from_str::<DataType>(json).ok());
+    // Casts and functions may keep the metadata of their argument.
+    match named {
+        Some(named) if kalam_store::arrow_types::arrow_type(named) == *field.data_type() => named,
+        _ => wire_type_of(field.data_type()),
+    }
+}
+
+pub fn wire_type_of(arrow: &ArrowType) -> DataType {
+    match arrow {
+        ArrowType::Boolean => DataType::Boolean,
+        ArrowType::Int8 | ArrowType::Int16 => DataType::SmallInt,
+        ArrowType::Int32 => DataType::Int,
+        ArrowType::Int64
+        | ArrowType::UInt8
+        | ArrowType::UInt16
+        | ArrowType::UInt32
+        | ArrowType::UInt64 => DataType::BigInt,
+        ArrowType::Float16 | ArrowType::Float32 => DataType::Float,
+        ArrowType::Float64 => DataType::Double,
+        ArrowType::Decimal32(precision, scale)
+        | ArrowType::Decimal64(precision, scale)
+        | ArrowType::Decimal128(precision, scale) => DataType::Decimal {
+            precision: *precision,
+            scale: u8::try_from(*scale).unwrap_or(0),
+        },
+        ArrowType::Timestamp(_, None) => DataType::Timestamp,
+        ArrowType::Timestamp(_, Some(_)) => DataType::DateTime,
+        ArrowType::Date32 | ArrowType::Date64 => DataType::Date,
+        ArrowType::Time32(_) | ArrowType::Time64(_) => DataType::Time,
+        ArrowType::Binary
+        | ArrowType::LargeBinary
+        | ArrowType::BinaryView
+        | ArrowType::FixedSizeBinary(_) => DataType::Bytes,
+        ArrowType::FixedSizeList(item, length) if *item.data_type() == ArrowType::Float32 => {
+            DataType::Embedding(u32::try_from(*length).unwrap_or(0))
+        }
+        ArrowType::List(_)
+        | ArrowType::LargeList(_)
+        | ArrowType::ListView(_)
+        | ArrowType::LargeListView(_)
+        | ArrowType::FixedSizeList(..)
+        | ArrowType::Struct(_)
+        | ArrowType::Map(..)
+        | ArrowType::Union(..) => DataType::Json,
+        ArrowType::Dictionary(_, values) => wire_type_of(values),
+        ArrowType::RunEndEncoded(_, values) => wire_type_of(values.data_type()),
+        ArrowType::Null
+        | ArrowType::Utf8
+        | ArrowType::LargeUtf8
+        | ArrowType::Utf8View
+        | ArrowType::Decimal256(..)
+        | ArrowType::Duration(_)
+        | ArrowType::Interval(_) => DataType::Text,
+    }
+}

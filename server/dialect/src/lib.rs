@@ -1,0 +1,47 @@
+//! KalamDB's SQL dialect on top of DataFusion: syntax rewrites, plan rewrites, optimizer rules and functions.
+//!
+//! This crate does not know about the catalog, callers or permissions. `kalam-query` installs its parts in a DataFusion session
+//! and calls its passes in order.
+//!
+//! The modules are layers, listed from top to bottom. A module may import only the modules below it.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `optimizer_rules` | Lists DataFusion's optimizer rules with our replacements and additions. |
+//! | `semantics` | Gives syntax, types, operators and functions PostgreSQL's meaning. |
+//! | `workarounds` | Avoids wrong results and errors that DataFusion bugs would cause. |
+//! | `limits` | Bounds the memory and CPU time of a query, and makes it cancellable. |
+//! | `common` | Holds helpers for types, literals, identifiers and plans. |
+//! | `error` | Defines the error type. |
+
+mod common;
+mod error;
+mod limits;
+mod optimizer_rules;
+mod semantics;
+mod workarounds;
+
+pub use common::identifiers::folded;
+pub use common::plan_inspection::compares;
+pub use common::scalar_values::{column, decimal_scalar, scalar_of};
+pub use common::wire_types::{wire_type, wire_type_of};
+pub use error::Error;
+pub use limits::batch_bytes::BoundedBatches;
+pub use limits::reduce_batch_rows::narrower_batch;
+pub use limits::yield_after_batch::Yielding;
+pub use limits::{BATCH_ROWS, cancellation, memory};
+pub use optimizer_rules::{optimizer_rules, physical_optimizer_rules};
+pub use semantics::cast_types::Types;
+pub use semantics::checked_arithmetic::CheckedArithmetic;
+pub use semantics::functions::{aggregates, all, expr_planners};
+pub use semantics::syntax::from_clause::has_join;
+pub use semantics::syntax::generated_names::name_subqueries;
+pub use semantics::syntax::ignored_clauses::{FunctionKind, settle};
+pub use semantics::syntax::operators::spell_out;
+pub use semantics::syntax::{Relations, SeqColumn, parameters, prepare};
+pub use semantics::table_functions::table_function;
+pub use semantics::type_resolution::{Receiver, settle_types};
+pub use semantics::uuid_embedding_literals::{CHOOSE, own_literals};
+pub use workarounds::align_recursive_cte_metadata::agreeing_recursion;
+pub use workarounds::except_intersect_all::counted_copies;
+pub use workarounds::subqueries::null_aware_predicates::Membership;

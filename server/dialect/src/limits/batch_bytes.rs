@@ -1,0 +1,299 @@
+//! Batches have a bound of bytes where DataFusion only counts their rows.
+//!
+//! A text of 200 KB that a join repeats for 8,192 rows needs 1.6 GB at once. Nothing counts these before the system
+//! refuses them, which ends the process and not just the query. So joins, UNNEST and operators that put small batches
+//! together run with a bound, and window functions count what they gather and give. Aggregates and sorts do so
+//! themselves and give no row twice: they are left alone.
+//!
+//! The same wrapper gives every operator its cancellation [`checkpoints`].
+
+mod cancellation_checkpoints;
+mod coalesce;
+mod join_lanes;
+mod split;
+pub(crate) mod value_sizes;
+mod window_operators;
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::scalar_subquery::ScalarSubqueryExpr;
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::execution_plan::Boundedness;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
+use datafusion::physical_plan::metrics::MetricsSet;
+use datafusion::physical_plan::repartition::RepartitionExec;
+use datafusion::physical_plan::unnest::{ListUnnest, UnnestExec};
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
+use datafusion::physical_plan::{
+    ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
+    ReplaceChildrenOptions,
+};
+use parking_lot::Mutex;
+
+use join_lanes::Lanes;
+use window_operators::Kept;
+
+/// The rule that puts the bounds in. To be the last one: what it changes looks the same to others.
+#[derive(Debug)]
+pub struct BoundedBatches;
+
+impl PhysicalOptimizerRule for BoundedBatches {
+    fn name(&self) -> &'static str {
+        "bounded_batches"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let wrapped = plan.transform_up(|node| {
+            let node = bounded(cancellation_checkpoints::in_join(node)?.data)?.data;
+            Ok(Transformed::yes(Bounded::over(node, Bound::Cancellable)))
+        })?;
+        Ok(wrapped.data)
+    }
+}
+
+fn bounded(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+    let subqueries = subqueries(&node)?;
+    if node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
+        let grows = !subqueries.is_empty()
+            || node
+                .children()
+                .iter()
+                .any(|side| value_sizes::varies(&side.schema()));
+        return Ok(if grows {
+            Transformed::yes(Bounded::over(node, Bound::Lanes(subqueries)))
+        } else {
+            Transformed::no(node)
+        });
+    }
+    let mut bounded = Transformed::no(node);
+    if !subqueries.is_empty() {
+        bounded = Transformed::yes(with_input(bounded.data, &Bound::Beside(subqueries))?);
+    }
+    let node = &bounded.data;
+    if node.is::<WindowAggExec>() || node.is::<BoundedWindowAggExec>() {
+        let window = Bounded::over(Arc::clone(node), Bound::Windows);
+        return Ok(Transformed::yes(window));
+    }
+    if let Some(unnest) = node.downcast_ref::<UnnestExec>() {
+        let lists = unnest.list_column_indices().to_vec();
+        if !lists.is_empty() {
+            let unnest = with_input(Arc::clone(node), &Bound::Unnested(lists))?;
+            return Ok(Transformed::yes(unnest));
+        }
+    }
+    if !value_sizes::varies(&node.schema()) {
+        return Ok(bounded);
+    }
+    let ungathered: Arc<dyn ExecutionPlan> = if let Some(filter) = node.downcast_ref::<FilterExec>()
+    {
+        Arc::new(filter.with_batch_size(1)?)
+    } else if node.is::<RepartitionExec>() {
+        with_input(Arc::clone(node), &Bound::Endless)?
+    } else {
+        return Ok(bounded);
+    };
+    Ok(Transformed::yes(Bounded::over(ungathered, Bound::Gathered)))
+}
+
+/// The subqueries whose one value each stands in an expression of `node`.
+fn subqueries(node: &Arc<dyn ExecutionPlan>) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
+    let mut subqueries = Vec::new();
+    node.apply_expressions(&mut |expr| {
+        expr.apply(|part| {
+            if part.is::<ScalarSubqueryExpr>() {
+                subqueries.push(Arc::clone(part));
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    Ok(subqueries)
+}
+
+/// `node` with a bound on what it reads.
+fn with_input(node: Arc<dyn ExecutionPlan>, bound: &Bound) -> Result<Arc<dyn ExecutionPlan>> {
+    let inputs = node.children().into_iter();
+    let inputs = inputs
+        .map(|input| Bounded::over(Arc::clone(input), bound.clone()))
+        .collect();
+    node.replace_children(
+        inputs,
+        ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep),
+    )
+}
+
+/// How batches are kept small.
+#[derive(Clone)]
+enum Bound {
+    /// A join makes smaller ones when rows are large. The subqueries are those of its condition.
+    Lanes(Vec<Arc<dyn PhysicalExpr>>),
+    /// They are put together by bytes too.
+    Gathered,
+    /// They seem to have no end: of such the operator above gathers none.
+    Endless,
+    /// They have few rows if the operator above puts a large value of these subqueries beside each.
+    Beside(Vec<Arc<dyn PhysicalExpr>>),
+    /// They are small enough for the operator above to repeat each row for the items of these lists.
+    Unnested(Vec<ListUnnest>),
+    /// What window functions gather and give is counted.
+    Windows,
+    /// They are counted until the operator above needs them no more.
+    Kept(Kept),
+    /// They are left as they are, but end when the query is cancelled.
+    Cancellable,
+}
+
+/// Stands in the place of an operator and looks like it, so that plans are shown, searched and run again as ever.
+struct Bounded {
+    operator: Arc<dyn ExecutionPlan>,
+    bound: Bound,
+    properties: Arc<PlanProperties>,
+    lanes: Lanes,
+    /// Of window functions under way.
+    metrics: Mutex<MetricsSet>,
+}
+
+impl Bounded {
+    fn over(operator: Arc<dyn ExecutionPlan>, bound: Bound) -> Arc<dyn ExecutionPlan> {
+        let properties = match bound {
+            Bound::Endless => {
+                let endless = Boundedness::Unbounded {
+                    requires_infinite_memory: false,
+                };
+                let properties = PlanProperties::clone(operator.properties());
+                Arc::new(properties.with_boundedness(endless))
+            }
+            _ => Arc::clone(operator.properties()),
+        };
+        Arc::new(Self {
+            operator,
+            bound,
+            properties,
+            lanes: Lanes::default(),
+            metrics: Mutex::default(),
+        })
+    }
+}
+
+impl fmt::Debug for Bounded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.operator, f)
+    }
+}
+
+impl DisplayAs for Bounded {
+    fn fmt_as(&self, format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.operator.fmt_as(format, f)
+    }
+}
+
+impl ExecutionPlan for Bounded {
+    fn name(&self) -> &str {
+        self.operator.name()
+    }
+
+    fn downcast_delegate(&self) -> Option<&dyn ExecutionPlan> {
+        Some(self.operator.as_ref())
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn dynamic_expressions_produced(&self) -> Vec<Arc<dyn PhysicalExpr>> {
+        self.operator.dynamic_expressions_produced()
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        self.operator.children()
+    }
+
+    fn apply_expressions(
+        &self,
+        f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        self.operator.apply_expressions(f)
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+        options: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let operator = Arc::clone(&self.operator).replace_children(children, options)?;
+        Ok(Self::over(operator, self.bound.clone()))
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.replace_children(
+            children,
+            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute),
+        )
+    }
+
+    fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
+        let operator = Arc::clone(&self.operator).reset_state()?;
+        Ok(Self::over(operator, self.bound.clone()))
+    }
+
+    fn with_new_state(&self, state: Arc<dyn Any + Send + Sync>) -> Option<Arc<dyn ExecutionPlan>> {
+        let operator = self.operator.with_new_state(state)?;
+        Some(Self::over(operator, self.bound.clone()))
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        if let Bound::Cancellable = &self.bound {
+            return cancellation_checkpoints::execute(&self.operator, partition, context);
+        }
+        let rows = context.session_config().batch_size();
+        if let Bound::Lanes(subqueries) = &self.bound {
+            let bytes = split::subquery_bytes(subqueries);
+            let joined = self
+                .lanes
+                .execute(&self.operator, bytes, partition, context)?;
+            // Behind a large row the join takes small steps. Operators above it need not.
+            return Ok(coalesce::gathered(joined, rows));
+        }
+        if let Bound::Windows = &self.bound {
+            return window_operators::execute(&self.operator, partition, context, &self.metrics);
+        }
+        let batches = self.operator.execute(partition, context)?;
+        Ok(match &self.bound {
+            Bound::Lanes(_) | Bound::Endless | Bound::Windows | Bound::Cancellable => batches,
+            Bound::Kept(kept) => kept.clone().read(batches),
+            Bound::Gathered => coalesce::gathered(batches, rows),
+            Bound::Beside(subqueries) => split::beside(split::subquery_bytes(subqueries), batches),
+            Bound::Unnested(lists) => split::for_unnesting(lists.clone(), batches),
+        })
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        match self.bound {
+            Bound::Lanes(_) => self.lanes.metrics(),
+            Bound::Windows => Some(self.metrics.lock().clone()),
+            _ => self.operator.metrics(),
+        }
+    }
+}

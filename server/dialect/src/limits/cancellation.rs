@@ -1,0 +1,64 @@
+//! Stops the work of a query that has timed out, lost its client or been killed.
+//!
+//! Dropping a future stops only code that yields, and a join or window function can compute for minutes without yielding. So the
+//! thread that works for a query knows its cancellation token, and long loops call [`check`].
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use datafusion::common::{DataFusionError, Result};
+use tokio_util::sync::CancellationToken;
+
+use crate::error::Error;
+
+/// How long a query keeps a thread before its operators yield to other queries.
+const TIME_SLICE: Duration = Duration::from_millis(50);
+
+thread_local! {
+    /// The token of the query that the thread works for, and when this stretch of work began.
+    static CURRENT: RefCell<Option<(CancellationToken, Instant)>> = const { RefCell::new(None) };
+}
+
+/// The session extension that gives a query's cancellation token to its operators.
+pub struct CancellationHandle {
+    pub token: CancellationToken,
+    /// A value that the stream of every operator keeps alive, so it is dropped only after the last operator has stopped.
+    pub guard: Arc<dyn Any + Send + Sync>,
+}
+
+/// Runs `work` for the query with this token. Nested calls belong to the outermost one.
+pub fn scope<T>(token: &CancellationToken, work: impl FnOnce() -> T) -> T {
+    /// Also clears the scope after a panic, which the thread survives.
+    struct Leave;
+    impl Drop for Leave {
+        fn drop(&mut self) {
+            CURRENT.set(None);
+        }
+    }
+    if CURRENT.with_borrow(Option::is_some) {
+        return work();
+    }
+    CURRENT.set(Some((token.clone(), Instant::now())));
+    let _leave = Leave;
+    work()
+}
+
+/// Fails if the thread works for a query that was cancelled.
+pub(crate) fn check() -> Result<()> {
+    CURRENT.with_borrow(|current| match current {
+        Some((token, _)) if token.is_cancelled() => {
+            Err(DataFusionError::External(Box::new(Error::Killed)))
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Whether the current query has used up its time slice.
+pub(crate) fn should_yield() -> bool {
+    CURRENT.with_borrow(|current| {
+        let since = current.as_ref().map(|(_, since)| since);
+        since.is_some_and(|since| since.elapsed() > TIME_SLICE)
+    })
+}

@@ -1,0 +1,257 @@
+//! Aggregates over windows, whose results are counted while they are made.
+//!
+//! Such an aggregate gives a value for each row: `max(body) OVER ()` takes as many copies of one text as there are rows.
+//! A condition (`FILTER`) becomes the last argument. Without it nobody could tell how many rows get the value, nor what
+//! the condition itself takes.
+
+use std::borrow::Cow;
+use std::mem;
+use std::sync::Arc;
+
+use arrow::array::ArrayRef;
+use arrow::compute::filter;
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::cast::as_boolean_array;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::execution::memory_pool::MemoryReservation;
+use datafusion::logical_expr::expr::WindowFunction;
+use datafusion::logical_expr::function::AccumulatorArgs;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, Expr, ReversedUDAF, SetMonotonicity, Signature,
+    WindowFunctionDefinition,
+};
+
+use super::batch_bytes::value_sizes::value_bytes;
+use super::{cancellation, memory};
+
+/// Aggregates that give values of any size.
+const GROWING: [&str; 5] = ["any_value", "array_agg", "max", "min", "string_agg"];
+
+/// Aggregates that go through their whole frame for each row, as those with DISTINCT do. They are wrapped so that they can be cancelled.
+const SLOW: [&str; 6] = [
+    "approx_distinct",
+    "approx_median",
+    "approx_percentile_cont",
+    "approx_percentile_cont_with_weight",
+    "median",
+    "percentile_cont",
+];
+
+/// Results are counted as soon as they take this much.
+const BYTES_COUNTED_MIN: usize = 64 << 10;
+
+/// The call with its results counted, if they or the values of its condition can be large.
+pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
+    let aggregate = match &call.fun {
+        WindowFunctionDefinition::AggregateUDF(aggregate)
+            if !aggregate.inner().is::<Counted>()
+                && (GROWING.contains(&aggregate.name())
+                    || SLOW.contains(&aggregate.name())
+                    || call.params.distinct
+                    || call.params.filter.as_deref().is_some_and(makes_values)) =>
+        {
+            Arc::clone(aggregate)
+        }
+        _ => return Transformed::no(Expr::WindowFunction(call)),
+    };
+    let condition = call.params.filter.take();
+    let frame = &call.params.window_frame;
+    let counted = Counted {
+        signature: Signature::user_defined(aggregate.signature().volatility),
+        inner: aggregate,
+        is_filtered: condition.is_some(),
+        is_constant: frame.start_bound.is_unbounded() && frame.end_bound.is_unbounded(),
+    };
+    call.params
+        .args
+        .extend(condition.map(|condition| *condition));
+    let counted = Arc::new(AggregateUDF::new_from_impl(counted));
+    call.fun = WindowFunctionDefinition::AggregateUDF(counted);
+    Transformed::yes(Expr::WindowFunction(call))
+}
+
+/// Whether `condition` does more than to compare columns with constants.
+fn makes_values(condition: &Expr) -> bool {
+    let makes = condition.exists(|part| {
+        Ok(matches!(
+            part,
+            Expr::Case(_) | Expr::ScalarFunction(_) | Expr::ScalarSubquery(_)
+        ))
+    });
+    makes.unwrap_or(true)
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Counted {
+    inner: Arc<AggregateUDF>,
+    signature: Signature,
+    /// Whether a condition comes after the arguments of `inner`.
+    is_filtered: bool,
+    /// Whether all rows of a partition get one value.
+    is_constant: bool,
+}
+
+impl Counted {
+    /// The arguments of `inner`.
+    fn own<'a, T>(&self, arguments: &'a [T]) -> &'a [T] {
+        match arguments.split_last() {
+            Some((_condition, own)) if self.is_filtered => own,
+            _ => arguments,
+        }
+    }
+
+    fn own_args<'a>(&self, args: AccumulatorArgs<'a>) -> AccumulatorArgs<'a> {
+        AccumulatorArgs {
+            exprs: self.own(args.exprs),
+            expr_fields: self.own(args.expr_fields),
+            ..args
+        }
+    }
+
+    fn counting(&self, inner: Box<dyn Accumulator>) -> Box<dyn Accumulator> {
+        Box::new(Counting {
+            inner,
+            is_filtered: self.is_filtered,
+            is_constant: self.is_constant,
+            rows: 1,
+            memory: memory::nothing_reserved(),
+            uncounted: 0,
+        })
+    }
+}
+
+impl AggregateUDFImpl for Counted {
+    fn name(&self) -> &str {
+        self.inner.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        self.inner.return_type(self.own(types))
+    }
+
+    fn return_field(&self, fields: &[FieldRef]) -> Result<FieldRef> {
+        self.inner.return_field(self.own(fields))
+    }
+
+    fn is_nullable(&self) -> bool {
+        self.inner.is_nullable()
+    }
+
+    /// Types are settled before this function takes the place of `inner`.
+    fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
+        Ok(types.to_vec())
+    }
+
+    fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        let inner = self.inner.accumulator(self.own_args(args))?;
+        Ok(self.counting(inner))
+    }
+
+    fn create_sliding_accumulator(
+        &self,
+        args: AccumulatorArgs<'_>,
+    ) -> Result<Box<dyn Accumulator>> {
+        let inner = self.inner.create_sliding_accumulator(self.own_args(args))?;
+        Ok(self.counting(inner))
+    }
+
+    fn reverse_expr(&self) -> ReversedUDAF {
+        match self.inner.reverse_udf() {
+            ReversedUDAF::Reversed(inner) => {
+                ReversedUDAF::Reversed(Arc::new(AggregateUDF::new_from_impl(Self {
+                    inner,
+                    signature: self.signature.clone(),
+                    ..*self
+                })))
+            }
+            other => other,
+        }
+    }
+
+    fn default_value(&self, data_type: &ArrowType) -> Result<ScalarValue> {
+        self.inner.default_value(data_type)
+    }
+
+    fn set_monotonicity(&self, data_type: &ArrowType) -> SetMonotonicity {
+        self.inner.inner().set_monotonicity(data_type)
+    }
+}
+
+#[derive(Debug)]
+struct Counting {
+    inner: Box<dyn Accumulator>,
+    is_filtered: bool,
+    is_constant: bool,
+    /// That get the next result.
+    rows: usize,
+    /// Of all results together; `None` on threads that run no queries.
+    memory: Option<MemoryReservation>,
+    /// Bytes of results that are not in `memory` yet.
+    uncounted: usize,
+}
+
+impl Counting {
+    /// The arguments of rows for which the condition holds.
+    fn passing<'a>(&self, values: &'a [ArrayRef]) -> Result<Cow<'a, [ArrayRef]>> {
+        let Some((condition, arguments)) = values.split_last().filter(|_| self.is_filtered) else {
+            return Ok(Cow::Borrowed(values));
+        };
+        let condition = as_boolean_array(condition)?;
+        let passing = arguments
+            .iter()
+            .map(|argument| filter(argument, condition))
+            .collect::<std::result::Result<Vec<_>, _>>()?;
+        Ok(Cow::Owned(passing))
+    }
+}
+
+impl Accumulator for Counting {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        if self.is_constant {
+            // Then all rows of a partition come at once.
+            self.rows = values.first().map_or(0, |argument| argument.len());
+        }
+        let passing = self.passing(values)?;
+        self.inner.update_batch(&passing)
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        cancellation::check()?;
+        let value = self.inner.evaluate()?;
+        // Results are there twice while they become a column.
+        let bytes = value_bytes(&value)?.saturating_mul(2 * self.rows);
+        self.uncounted = self.uncounted.saturating_add(bytes);
+        if let Some(memory) = &self.memory
+            && self.uncounted >= BYTES_COUNTED_MIN
+        {
+            memory.try_grow(mem::take(&mut self.uncounted))?;
+        }
+        Ok(value)
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.inner.size()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        self.inner.state()
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        self.inner.merge_batch(states)
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        let passing = self.passing(values)?;
+        self.inner.retract_batch(&passing)
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        self.inner.supports_retract_batch()
+    }
+}

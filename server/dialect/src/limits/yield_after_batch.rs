@@ -1,0 +1,55 @@
+//! Operators that can work for long between two batches of their input give way after each batch of their output.
+//!
+//! DataFusion makes the leaves of a plan do so; a join may still multiply one batch of its input into millions of rows
+//! without asking for another, and would then neither be cancelled nor let others run.
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::coop::CooperativeExec;
+
+/// Names of the operators whose output can be larger than their input.
+const GROWING: [&str; 8] = [
+    "CrossJoinExec",
+    "HashJoinExec",
+    "NestedLoopJoinExec",
+    "PiecewiseMergeJoinExec",
+    "RecursiveQueryExec",
+    "SortMergeJoinExec",
+    "SymmetricHashJoinExec",
+    "UnnestExec",
+];
+
+/// The rule that wraps them.
+#[derive(Debug)]
+pub struct Yielding;
+
+impl PhysicalOptimizerRule for Yielding {
+    fn name(&self) -> &'static str {
+        "yielding"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let wrapped = plan.transform_up(|node| {
+            if GROWING.contains(&node.name()) {
+                return Ok(Transformed::yes(
+                    Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>
+                ));
+            }
+            Ok(Transformed::no(node))
+        })?;
+        Ok(wrapped.data)
+    }
+}

@@ -1,0 +1,328 @@
+//! Integer arithmetic that fails on overflow, floats with one NaN and one zero, and text concatenation that fails before
+//! memory runs out.
+//!
+//! DataFusion's operators wrap round silently. After types are settled, `+`, `-`, `*` and unary minus of integers,
+//! all arithmetic of floats and `||` of texts become calls of the functions here; casts that drop digits, functions that
+//! give floats, functions whose results have to be bounded and intervals that are compared are wrapped likewise.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _, StringBuilder};
+use arrow::compute::cast;
+use arrow::compute::kernels::numeric;
+use arrow::datatypes::{DataType as ArrowType, Float32Type, Float64Type};
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue, exec_err};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, LogicalPlan, Operator, ScalarFunctionArgs,
+    ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+use datafusion::optimizer::AnalyzerRule;
+
+use super::canonical_floats::canonical_call;
+use super::interval_comparison::{is_interval, measured};
+use super::numeric_casts::cast_as_call;
+use crate::common::preserve_column_names::rewrite_expressions;
+use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
+use crate::workarounds::strip_comparison_metadata::untyped;
+
+/// The rule that puts the functions in.
+#[derive(Debug)]
+pub struct CheckedArithmetic;
+
+impl AnalyzerRule for CheckedArithmetic {
+    fn name(&self) -> &'static str {
+        "checked_arithmetic"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        Ok(plan.transform_up_with_subqueries(checked_node)?.data)
+    }
+}
+
+fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let mut concerned = false;
+    plan.apply_expressions(|expr| {
+        expr.apply(|part| {
+            if matches!(
+                part,
+                Expr::Negative(_)
+                    | Expr::Cast(_)
+                    | Expr::TryCast(_)
+                    | Expr::ScalarFunction(_)
+                    | Expr::WindowFunction(_)
+            ) || matches!(part, Expr::BinaryExpr(b) if Checked::of(b.op).is_some())
+                || matches!(part, Expr::Literal(value, types)
+                    if types.is_some() || is_minus_zero(value) || is_interval(value))
+            {
+                concerned = true;
+                return Ok(TreeNodeRecursion::Stop);
+            }
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    if !concerned {
+        return Ok(Transformed::no(plan));
+    }
+    let schema = match &plan {
+        LogicalPlan::TableScan(scan) => DFSchema::clone(&scan.projected_schema),
+        _ => merge_schema(&plan.inputs()),
+    };
+    let rewritten = rewrite_expressions(plan, |expr| {
+        expr.transform_up(|part| checked(part, &schema))
+    })?;
+    rewritten.map_data(LogicalPlan::recompute_schema)
+}
+
+/// An expression outside of a plan.
+pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let checked = expr.transform_up(|part| checked(part, schema))?;
+    Ok(checked.data)
+}
+
+fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+            let kept = |left, right| {
+                let expr = Expr::BinaryExpr(BinaryExpr { left, op, right });
+                compared(expr, schema)
+            };
+            let Some(operation) = Checked::of(op) else {
+                return kept(left, right);
+            };
+            // Columns of outer queries are of no concern here: their types are not in this schema.
+            let (Ok(a), Ok(b)) = (left.get_type(schema), right.get_type(schema)) else {
+                return kept(left, right);
+            };
+            if a != b || !operation.takes_both(&a) {
+                return kept(left, right);
+            }
+            Ok(Transformed::yes(
+                operation.function().call(vec![*left, *right]),
+            ))
+        }
+        Expr::Negative(inner) => match inner.get_type(schema) {
+            Ok(data_type) if data_type.is_signed_integer() || is_float(&data_type) => {
+                let zero = Expr::Literal(ScalarValue::new_zero(&data_type)?, None);
+                Ok(Transformed::yes(
+                    Checked::Subtract.function().call(vec![zero, *inner]),
+                ))
+            }
+            _ => Ok(Transformed::no(Expr::Negative(inner))),
+        },
+        Expr::InList(_) | Expr::Between(_) => compared(expr, schema),
+        Expr::Literal(value, types) if is_minus_zero(&value) => {
+            let zero = ScalarValue::new_zero(&value.data_type())?;
+            Ok(Transformed::yes(Expr::Literal(zero, types)))
+        }
+        Expr::ScalarFunction(call) if call.func.inner().is::<CheckedFunction>() => {
+            Ok(Transformed::no(Expr::ScalarFunction(call)))
+        }
+        other => bounded_call(other).transform_data(|other| match cast_as_call(other, schema) {
+            Transformed {
+                data,
+                transformed: false,
+                ..
+            } => Ok(canonical_call(data, schema)),
+            call => Ok(call),
+        }),
+    }
+}
+
+/// A comparison that looks at nothing but the values.
+fn compared(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    untyped(expr).transform_data(|expr| Ok(measured(expr, schema)))
+}
+
+fn is_minus_zero(value: &ScalarValue) -> bool {
+    matches!(value, ScalarValue::Float64(Some(float)) if *float == 0.0 && float.is_sign_negative())
+}
+
+/// An operation that checks its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Checked {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+    Concat,
+}
+
+impl Checked {
+    const fn of(operator: Operator) -> Option<Self> {
+        Some(match operator {
+            Operator::Plus => Self::Add,
+            Operator::Minus => Self::Subtract,
+            Operator::Multiply => Self::Multiply,
+            Operator::Divide => Self::Divide,
+            Operator::Modulo => Self::Remainder,
+            Operator::StringConcat => Self::Concat,
+            _ => return None,
+        })
+    }
+
+    fn takes_both(self, data_type: &ArrowType) -> bool {
+        match self {
+            Self::Concat => *data_type == ArrowType::Utf8,
+            // DataFusion itself checks what integers are divided by.
+            Self::Divide | Self::Remainder => is_float(data_type),
+            Self::Add | Self::Subtract | Self::Multiply => {
+                data_type.is_integer() || is_float(data_type)
+            }
+        }
+    }
+
+    fn function(self) -> &'static Arc<ScalarUDF> {
+        static FUNCTIONS: LazyLock<[Arc<ScalarUDF>; 6]> = LazyLock::new(|| {
+            [
+                Checked::Add,
+                Checked::Subtract,
+                Checked::Multiply,
+                Checked::Divide,
+                Checked::Remainder,
+                Checked::Concat,
+            ]
+            .map(|operation| {
+                let signature = Signature::any(2, Volatility::Immutable);
+                Arc::new(ScalarUDF::new_from_impl(CheckedFunction {
+                    operation,
+                    signature,
+                }))
+            })
+        });
+        &FUNCTIONS[self as usize]
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct CheckedFunction {
+    operation: Checked,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for CheckedFunction {
+    fn name(&self) -> &str {
+        match self.operation {
+            Checked::Add => "checked_add",
+            Checked::Subtract => "checked_subtract",
+            Checked::Multiply => "checked_multiply",
+            Checked::Divide => "checked_divide",
+            Checked::Remainder => "checked_remainder",
+            Checked::Concat => "checked_concat",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(types[0].clone())
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let all_scalars = args
+            .args
+            .iter()
+            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let rows = if all_scalars { 1 } else { args.number_rows };
+        let result = match self.operation {
+            Checked::Concat => concat(&args.args, rows)?,
+            Checked::Add => on_columns(&args.args, numeric::add)?,
+            Checked::Subtract => on_columns(&args.args, numeric::sub)?,
+            Checked::Multiply => on_columns(&args.args, numeric::mul)?,
+            Checked::Divide => on_columns(&args.args, numeric::div)?,
+            Checked::Remainder => on_columns(&args.args, numeric::rem)?,
+        };
+        let result = canonical(result);
+        let result = if all_scalars {
+            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
+        } else {
+            ColumnarValue::Array(result)
+        };
+        match self.operation {
+            Checked::Concat => memory::counted(result, args.number_rows),
+            _ => Ok(result),
+        }
+    }
+}
+
+pub(super) fn is_float(data_type: &ArrowType) -> bool {
+    matches!(data_type, ArrowType::Float32 | ArrowType::Float64)
+}
+
+/// One NaN and one zero, so that floats compare, group and sort alike however they came about.
+pub(super) fn canonical(array: ArrayRef) -> ArrayRef {
+    macro_rules! canonical {
+        ($type:ty, $native:ty) => {{
+            let floats = array.as_primitive::<$type>();
+            let odd =
+                |float: &$native| float.is_nan() || (*float == 0.0 && float.is_sign_negative());
+            if !floats.values().iter().any(odd) {
+                return array;
+            }
+            let one = |float: $native| {
+                if float.is_nan() {
+                    <$native>::NAN
+                } else {
+                    float + 0.0
+                }
+            };
+            Arc::new(floats.unary::<_, $type>(one))
+        }};
+    }
+    match array.data_type() {
+        ArrowType::Float32 => canonical!(Float32Type, f32),
+        ArrowType::Float64 => canonical!(Float64Type, f64),
+        _ => array,
+    }
+}
+
+type Kernel = fn(
+    &dyn arrow::array::Datum,
+    &dyn arrow::array::Datum,
+) -> std::result::Result<ArrayRef, arrow::error::ArrowError>;
+
+fn on_columns(args: &[ColumnarValue], kernel: Kernel) -> Result<ArrayRef> {
+    Ok(match (&args[0], &args[1]) {
+        (ColumnarValue::Array(a), ColumnarValue::Array(b)) => kernel(a, b)?,
+        (ColumnarValue::Array(a), ColumnarValue::Scalar(b)) => kernel(a, &b.to_scalar()?)?,
+        (ColumnarValue::Scalar(a), ColumnarValue::Array(b)) => kernel(&a.to_scalar()?, b)?,
+        (ColumnarValue::Scalar(a), ColumnarValue::Scalar(b)) => {
+            kernel(&a.to_array()?, &b.to_array()?)?
+        }
+    })
+}
+
+fn concat(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
+    // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+    let text = |arg: &ColumnarValue| {
+        Ok::<_, DataFusionError>(cast(&arg.to_array(rows)?, &ArrowType::Utf8)?)
+    };
+    let (a, b) = (text(&args[0])?, text(&args[1])?);
+    let (a, b) = (a.as_string::<i32>(), b.as_string::<i32>());
+    let bytes = a.value_data().len() + b.value_data().len();
+    if bytes > VALUES_BYTES_MAX {
+        return exec_err!("|| gives more than {VALUES_BYTES_MAX} bytes");
+    }
+    let mut joined = StringBuilder::with_capacity(rows, bytes);
+    for row in 0..rows {
+        if a.is_null(row) || b.is_null(row) {
+            joined.append_null();
+            continue;
+        }
+        let (left, right) = (a.value(row), b.value(row));
+        let mut text = String::with_capacity(left.len() + right.len());
+        text.push_str(left);
+        text.push_str(right);
+        joined.append_value(text);
+    }
+    Ok(Arc::new(joined.finish()))
+}

@@ -1,0 +1,65 @@
+//! Functions: DataFusion's, those of KalamDB, and bounds on what a single call may produce.
+
+mod checked_sum;
+pub(crate) mod date_time;
+pub(crate) mod decimal_arithmetic;
+pub(crate) mod floats;
+pub(crate) mod generate_series;
+mod json_operators;
+pub(crate) mod kernel;
+pub(crate) mod strings;
+mod time_zones;
+mod to_char;
+pub(crate) mod vectors;
+
+use std::sync::Arc;
+
+use datafusion::execution::SessionStateDefaults;
+use datafusion::logical_expr::planner::ExprPlanner;
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
+
+use crate::limits::function_result_size;
+use json_operators::JsonOperators;
+use kernel::Kernel as _;
+
+/// Functions of DataFusion that tell about the server or read from files.
+const LEFT_OUT: [&str; 3] = ["version", "input_file_name", "file_row_index"];
+
+/// The functions that are the same in every statement.
+pub fn all() -> Vec<Arc<ScalarUDF>> {
+    let own = [
+        floats::Float8.function(),
+        floats::ListArgument.function(),
+        generate_series::SeriesValues.function(),
+        strings::SimilarToEscape.function(),
+        time_zones::AtTimeZone.function(),
+        to_char::ToChar.function().with_aliases(["date_format"]),
+        vectors::VectorArgument.function(),
+    ];
+    let mut theirs = SessionStateDefaults::default_scalar_functions();
+    theirs.retain(|function| {
+        !LEFT_OUT.contains(&function.name()) && own.iter().all(|own| own.name() != function.name())
+    });
+    theirs
+        .into_iter()
+        .map(function_result_size::bounded)
+        .chain(own.map(Arc::new))
+        .collect()
+}
+
+/// The aggregate functions.
+pub fn aggregates() -> Vec<Arc<AggregateUDF>> {
+    SessionStateDefaults::default_aggregate_functions()
+        .into_iter()
+        .map(checked_sum::checked)
+        .collect()
+}
+
+/// Returns the planners of operators and literals.
+pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
+    let mut planners = SessionStateDefaults::default_expr_planners();
+    planners.push(Arc::new(JsonOperators));
+    planners.push(Arc::new(vectors::CosineOperator));
+    planners.push(Arc::new(decimal_arithmetic::LongFractions));
+    planners
+}

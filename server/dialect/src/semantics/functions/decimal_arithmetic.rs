@@ -1,0 +1,169 @@
+//! Operators, `ceil` and `floor` of decimals. Arrow's give values with more digits than their types have, and cut a
+//! quotient after four digits.
+
+use std::sync::Arc;
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _, Decimal128Array};
+use arrow::compute::kernels::numeric;
+use arrow::compute::try_binary;
+use arrow::datatypes::{DataType as ArrowType, Decimal128Type};
+use arrow::error::ArrowError;
+use datafusion::common::{DFSchema, Result, plan_datafusion_err};
+use datafusion::logical_expr::ExprSchemable as _;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
+use kalam_link_core::Decimal;
+use kalam_sql::decimals::{self, Arithmetic, Digits};
+use kalam_store::arrow_types::arrow_type;
+
+use super::kernel::{Kernel, converted};
+use crate::common::wire_types::wire_type_of;
+
+/// The decimal type that holds each value of an integer or decimal type.
+pub(crate) fn digits_of(data_type: &ArrowType) -> Option<Digits> {
+    Digits::of_type(wire_type_of(data_type))
+}
+
+pub(crate) fn decimal_type(digits: Digits) -> ArrowType {
+    arrow_type(digits.data_type())
+}
+
+/// A cell of a column of decimals.
+pub(crate) fn decimal_of(unscaled: i128, scale: i8) -> Result<Decimal, kalam_sql::Error> {
+    let number = u8::try_from(scale)
+        .ok()
+        .and_then(|scale| Decimal::new(unscaled, scale));
+    number.ok_or(kalam_sql::Error::Overflow)
+}
+
+fn exact_digits(data_type: &ArrowType) -> Result<Digits> {
+    // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+    let of_null = data_type.is_null().then(|| Digits::of(0.into()));
+    digits_of(data_type)
+        .or(of_null)
+        .ok_or_else(|| plan_datafusion_err!("expected a DECIMAL, got {data_type}"))
+}
+
+/// A column of integers or decimals as decimals.
+fn as_decimals(column: &ArrayRef) -> Result<Decimal128Array> {
+    let own = decimal_type(exact_digits(column.data_type())?);
+    Ok(converted(column, &own)?
+        .as_primitive::<Decimal128Type>()
+        .clone())
+}
+
+/// An operator between decimals, or a decimal and an integer.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct DecimalOperator(pub Arithmetic);
+
+impl Kernel for DecimalOperator {
+    fn name(&self) -> &'static str {
+        match self.0 {
+            Arithmetic::Add => "decimal_add",
+            Arithmetic::Subtract => "decimal_subtract",
+            Arithmetic::Multiply => "decimal_multiply",
+            Arithmetic::Divide => "decimal_divide",
+            Arithmetic::Remainder => "decimal_remainder",
+        }
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        // A parameter has turned out to be a DOUBLE: typing the plan makes this a plain operator again.
+        if types.iter().any(ArrowType::is_floating) {
+            return Ok(ArrowType::Float64);
+        }
+        Ok(decimal_type(
+            exact_digits(&types[0])?.result(self.0, exact_digits(&types[1])?),
+        ))
+    }
+
+    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
+        let (left, right) = (as_decimals(&columns[0])?, as_decimals(&columns[1])?);
+        // With room for every result, Arrow's are exact, have the same type, and are faster.
+        let has_room = exact_digits(result)?.precision < Decimal::PRECISION_MAX;
+        match self.0 {
+            Arithmetic::Add if has_room => return Ok(numeric::add(&left, &right)?),
+            Arithmetic::Subtract if has_room => return Ok(numeric::sub(&left, &right)?),
+            Arithmetic::Multiply if has_room => return Ok(numeric::mul(&left, &right)?),
+            _ => {}
+        }
+        let (left_scale, right_scale, scale) =
+            (left.scale(), right.scale(), exact_digits(result)?.scale);
+        let one = |a, b| {
+            decimals::compute(
+                self.0,
+                decimal_of(a, left_scale)?,
+                decimal_of(b, right_scale)?,
+                scale,
+            )
+        };
+        let values: Decimal128Array = try_binary(&left, &right, |a, b| {
+            one(a, b)
+                .map(Decimal::unscaled)
+                .map_err(|error| ArrowError::ComputeError(error.to_string()))
+        })?;
+        Ok(Arc::new(values.with_data_type(result.clone())))
+    }
+}
+
+/// Plans products and quotients of decimals with so many digits after the point that DataFusion finds no type for them.
+#[derive(Debug)]
+pub(crate) struct LongFractions;
+
+impl ExprPlanner for LongFractions {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        // With a parameter beside it, which gets its type, DataFusion doubles the scale.
+        const SCALE_MAX: i8 = 19;
+        let operator = match expr.op {
+            BinaryOperator::Multiply => Arithmetic::Multiply,
+            BinaryOperator::Divide => Arithmetic::Divide,
+            _ => return Ok(PlannerResult::Original(expr)),
+        };
+        if let Ok(ArrowType::Decimal128(_, right)) = expr.right.get_type(schema)
+            && let Ok(ArrowType::Decimal128(_, left)) = expr.left.get_type(schema)
+            && left + right > SCALE_MAX
+        {
+            return Ok(PlannerResult::Planned(
+                DecimalOperator(operator).call(vec![expr.left, expr.right]),
+            ));
+        }
+        Ok(PlannerResult::Original(expr))
+    }
+}
+
+/// The next whole number, in a type that has room for it.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) enum WholeNumber {
+    Ceil,
+    Floor,
+}
+
+impl Kernel for WholeNumber {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Ceil => "ceil",
+            Self::Floor => "floor",
+        }
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        let digits = exact_digits(&types[0])?;
+        Ok(ArrowType::Decimal128(
+            digits.whole() + u8::from(digits.scale > 0),
+            0,
+        ))
+    }
+
+    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
+        let numbers = as_decimals(&columns[0])?;
+        let one = 10_i128.pow(numbers.scale().unsigned_abs().into());
+        let whole: Decimal128Array = numbers.unary(|number| {
+            number.div_euclid(one) + i128::from(*self == Self::Ceil && number % one != 0)
+        });
+        Ok(Arc::new(whole.with_data_type(result.clone())))
+    }
+}

@@ -1,0 +1,121 @@
+//! `generate_series` where DataFusion has none: as rows in SELECT, and over times in microseconds.
+
+use std::sync::Arc;
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _, Int64Array, ListArray};
+use arrow::buffer::{NullBuffer, OffsetBuffer};
+use arrow::datatypes::{DataType as ArrowType, Field};
+use datafusion::common::{Result, exec_err, plan_err};
+
+use super::date_time::{as_intervals, as_times, fixed_micros, months_later, time_type};
+use super::kernel::{Kernel, converted};
+use crate::limits::VALUES_BYTES_MAX;
+
+const VALUES_MAX: usize = VALUES_BYTES_MAX / size_of::<i64>();
+
+/// `series_values(start, stop [, step])`: the list that `unnest` makes rows of.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct SeriesValues;
+
+/// From one value to the next. Only times have months.
+#[derive(Clone, Copy)]
+struct Step {
+    months: i32,
+    units: i64,
+}
+
+impl Kernel for SeriesValues {
+    fn name(&self) -> &'static str {
+        "series_values"
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::new_list(item_type(types)?, true))
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let types: Vec<_> = columns
+            .iter()
+            .map(|column| column.data_type().clone())
+            .collect();
+        let item = item_type(&types)?;
+        let numbers = |column| -> Result<Int64Array> {
+            Ok(match item {
+                ArrowType::Int64 => converted(column, &item)?.as_primitive().clone(),
+                _ => as_times(column)?.reinterpret_cast(),
+            })
+        };
+        let (starts, stops) = (numbers(&columns[0])?, numbers(&columns[1])?);
+        let plain = |units| Step { months: 0, units };
+        let steps: Vec<Option<Step>> = match (columns.get(2), &item) {
+            (None, _) => vec![Some(plain(1)); starts.len()],
+            (Some(steps), ArrowType::Int64) => {
+                numbers(steps)?.iter().map(|step| step.map(plain)).collect()
+            }
+            (Some(steps), _) => time_steps(steps)?,
+        };
+        let (mut values, mut lengths, mut known) = (Vec::new(), Vec::new(), Vec::new());
+        for ((start, stop), step) in starts.iter().zip(&stops).zip(steps) {
+            let (before, series) = (values.len(), start.zip(stop).zip(step));
+            if let Some(((start, stop), step)) = series {
+                append(&mut values, start, stop, step)?;
+            }
+            lengths.push(values.len() - before);
+            known.push(series.is_some());
+        }
+        let values = converted(&(Arc::new(Int64Array::from(values)) as ArrayRef), &item)?;
+        let field = Arc::new(Field::new_list_field(item, true));
+        let nulls = Some(NullBuffer::from(known));
+        Ok(Arc::new(ListArray::try_new(
+            field,
+            OffsetBuffer::from_lengths(lengths),
+            values,
+            nulls,
+        )?))
+    }
+}
+
+fn item_type(types: &[ArrowType]) -> Result<ArrowType> {
+    let is_whole = |own: &ArrowType| own.is_integer() || own.is_null();
+    match types {
+        [_, _] | [_, _, _] if types.iter().all(is_whole) => Ok(ArrowType::Int64),
+        [start, _, _] if !types.iter().any(ArrowType::is_numeric) => Ok(time_type(start)),
+        _ => plan_err!(
+            "generate_series takes two or three whole numbers, or two times and an interval"
+        ),
+    }
+}
+
+fn time_steps(column: &ArrayRef) -> Result<Vec<Option<Step>>> {
+    let step = |interval| {
+        Ok(Step {
+            units: fixed_micros(interval)?,
+            months: interval.months,
+        })
+    };
+    as_intervals(column)?
+        .iter()
+        .map(|interval| interval.map(step).transpose())
+        .collect()
+}
+
+fn append(values: &mut Vec<i64>, start: i64, stop: i64, step: Step) -> Result<()> {
+    let direction = (step.months, step.units).cmp(&(0, 0));
+    if direction.is_eq() {
+        return exec_err!("the step of generate_series cannot be zero");
+    }
+    let mut next = Some(start);
+    while let Some(value) = next.filter(|value| value.cmp(&stop) != direction) {
+        if values.len() == VALUES_MAX {
+            return exec_err!("generate_series() gives more than {VALUES_BYTES_MAX} bytes");
+        }
+        values.push(value);
+        let moved = if step.months == 0 {
+            value
+        } else {
+            months_later(value, step.months)?
+        };
+        next = moved.checked_add(step.units);
+    }
+    Ok(())
+}

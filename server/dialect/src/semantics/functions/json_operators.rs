@@ -1,0 +1,148 @@
+//! `->` and `->>`: values inside of JSON, as JSON and as text.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _, StringBuilder};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType as ArrowType, FieldRef, Int64Type};
+use datafusion::common::{DFSchema, Result, ScalarValue, exec_err, plan_err};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::{
+    Cast, ColumnarValue, Expr, ExprSchemable as _, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility,
+};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
+use kalam_link_core::DataType;
+use kalam_sql::{JsonKey, json_text, json_value};
+use kalam_store::arrow_types::{data_type_of, typed_field};
+
+use super::kernel::own_error;
+use crate::limits::{VALUES_BYTES_MAX, memory};
+
+/// Plans the two operators.
+#[derive(Debug)]
+pub(crate) struct JsonOperators;
+
+impl ExprPlanner for JsonOperators {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let gives = match expr.op {
+            BinaryOperator::Arrow => DataType::Json,
+            BinaryOperator::LongArrow => DataType::Text,
+            _ => return Ok(PlannerResult::Original(expr)),
+        };
+        let RawBinaryExpr { op, left, right } = expr;
+        let json = match left.to_field(schema) {
+            Ok((_, field)) if data_type_of(&field) == Some(DataType::Json) => left,
+            Ok((_, field)) if !matches!(field.data_type(), ArrowType::Utf8 | ArrowType::Null) => {
+                return plan_err!("{op} takes JSON on its left");
+            }
+            _ => Expr::Cast(Cast::new_from_field(
+                Box::new(left),
+                typed_field("", DataType::Json, true).into(),
+            )),
+        };
+        let is_key =
+            |own: &ArrowType| own.is_integer() || matches!(own, ArrowType::Utf8 | ArrowType::Null);
+        if right.get_type(schema).is_ok_and(|own| !is_key(&own)) {
+            return plan_err!("{op} takes a name or a number on its right");
+        }
+        let function = ScalarUDF::new_from_impl(Get {
+            gives,
+            signature: Signature::any(2, Volatility::Immutable),
+        });
+        Ok(PlannerResult::Planned(function.call(vec![json, right])))
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Get {
+    gives: DataType,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for Get {
+    fn name(&self) -> &str {
+        match self.gives {
+            DataType::Json => "json_get",
+            _ => "json_get_text",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Utf8)
+    }
+
+    fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(typed_field(self.name(), self.gives, true).into())
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let all_scalars = matches!(
+            args.args[..],
+            [ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)]
+        );
+        let rows = if all_scalars { 1 } else { args.number_rows };
+        let found = self.found(&args.args[0].to_array(rows)?, &args.args[1].to_array(rows)?)?;
+        let found = if all_scalars {
+            ColumnarValue::Scalar(ScalarValue::try_from_array(&found, 0)?)
+        } else {
+            ColumnarValue::Array(found)
+        };
+        memory::counted(found, args.number_rows)
+    }
+}
+
+impl Get {
+    fn found(&self, documents: &ArrayRef, keys: &ArrayRef) -> Result<ArrayRef> {
+        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        let documents = cast(documents, &ArrowType::Utf8)?;
+        let documents = documents.as_string::<i32>();
+        let are_places = keys.data_type().is_integer();
+        let own_type = if are_places {
+            ArrowType::Int64
+        } else {
+            ArrowType::Utf8
+        };
+        let keys = cast(keys, &own_type)?;
+        let key = |row| match keys.is_null(row) {
+            true => None,
+            false if are_places => {
+                Some(JsonKey::Place(keys.as_primitive::<Int64Type>().value(row)))
+            }
+            false => Some(JsonKey::Name(keys.as_string::<i32>().value(row))),
+        };
+        let mut found = StringBuilder::new();
+        for (row, document) in documents.iter().enumerate() {
+            let value = match (document, key(row)) {
+                (Some(document), Some(key)) => self.value(document, key)?,
+                _ => None,
+            };
+            found.append_option(value);
+            if found.values_slice().len() > VALUES_BYTES_MAX {
+                return exec_err!("{} gives more than {VALUES_BYTES_MAX} bytes", self.name());
+            }
+        }
+        Ok(Arc::new(found.finish()))
+    }
+
+    fn value<'a>(&self, document: &'a str, key: JsonKey<'_>) -> Result<Option<Cow<'a, str>>> {
+        let json = json_value(document, key).map_err(own_error)?;
+        match (json, self.gives) {
+            (Some(json), DataType::Text) => json_text(json).map_err(own_error),
+            (json, _) => Ok(json.map(Cow::Borrowed)),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! What KalamDB's own scalar functions share: each is a computation over columns, and NULL in any argument gives NULL.
+
+use std::fmt::Debug;
+use std::hash::Hash;
+
+use arrow::array::{ArrayRef, AsArray as _, StringArray, StringBuilder, new_null_array};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef};
+use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
+};
+
+use crate::error::Error;
+use crate::limits::{VALUES_BYTES_MAX, cancellation, memory};
+
+/// A scalar function. Its arguments come as they are: DataFusion converts none.
+pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
+    fn name(&self) -> &'static str;
+
+    /// Refuses arguments that the function does not take.
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType>;
+
+    /// All `columns` have the same length.
+    fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef>;
+
+    /// Whether the result can be NULL although no argument is.
+    fn makes_nulls(&self) -> bool {
+        false
+    }
+
+    fn function(self) -> ScalarUDF {
+        let signature = Signature::variadic_any(Volatility::Immutable);
+        ScalarUDF::new_from_impl(Function {
+            kernel: self,
+            signature,
+        })
+    }
+
+    fn call(self, arguments: Vec<Expr>) -> Expr {
+        self.function().call(arguments)
+    }
+
+    /// The kernel of `function`, if it is of this type.
+    fn of(function: &ScalarUDF) -> Option<&Self> {
+        function
+            .inner()
+            .downcast_ref::<Function<Self>>()
+            .map(|function| &function.kernel)
+    }
+}
+
+/// A column in another type. A value that does not fit is an error, where Arrow's `cast` gives NULL.
+pub(crate) fn converted(column: &ArrayRef, target: &ArrowType) -> Result<ArrayRef> {
+    let options = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
+    Ok(cast_with_options(column, target, &options)?)
+}
+
+pub(crate) fn as_texts(column: &ArrayRef) -> Result<StringArray> {
+    Ok(converted(column, &ArrowType::Utf8)?.as_string().clone())
+}
+
+/// A column with these texts, which `function` gives.
+pub(crate) fn texts_of(
+    rows: impl Iterator<Item = Option<Result<String>>>,
+    function: &str,
+) -> Result<ArrayRef> {
+    let mut texts = StringBuilder::new();
+    for text in rows {
+        texts.append_option(text.transpose()?);
+        if texts.values_slice().len() > VALUES_BYTES_MAX {
+            return exec_err!("{function}() gives more than {VALUES_BYTES_MAX} bytes");
+        }
+    }
+    Ok(std::sync::Arc::new(texts.finish()))
+}
+
+/// What an argument meant in the row before: patterns, units and zones are mostly the same in all rows.
+pub(super) struct LastParsed<'a, T>(Option<(&'a str, T)>);
+
+impl<'a, T> LastParsed<'a, T> {
+    pub const fn new() -> Self {
+        Self(None)
+    }
+
+    pub fn get(&mut self, text: &'a str, parse: impl FnOnce(&'a str) -> Result<T>) -> Result<&T> {
+        let known = match self.0.take() {
+            Some(known) if known.0 == text => known,
+            _ => (text, parse(text)?),
+        };
+        Ok(&self.0.insert(known).1)
+    }
+}
+
+/// An error on its way through DataFusion, so that it is told as it would be without the planner.
+pub(crate) fn own_error(error: kalam_sql::Error) -> DataFusionError {
+    DataFusionError::External(Box::new(Error::Sql(error)))
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Function<K> {
+    kernel: K,
+    signature: Signature,
+}
+
+impl<K: Kernel> ScalarUDFImpl for Function<K> {
+    fn name(&self) -> &str {
+        self.kernel.name()
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        self.kernel.result_type(types)
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        let fields = args.arg_fields;
+        let types: Vec<_> = fields
+            .iter()
+            .map(|field| field.data_type().clone())
+            .collect();
+        let nullable = self.kernel.makes_nulls() || fields.iter().any(|field| field.is_nullable());
+        Ok(Field::new(self.name(), self.return_type(&types)?, nullable).into())
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        cancellation::check()?;
+        let columns = ColumnarValue::values_to_arrays(&args.args)?;
+        let result_type = args.return_field.data_type();
+        let result = match columns.iter().find(|column| column.data_type().is_null()) {
+            Some(nulls) => new_null_array(result_type, nulls.len()),
+            None => self.kernel.compute(&columns, result_type)?,
+        };
+        let is_constant = args
+            .args
+            .iter()
+            .all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let result = if is_constant {
+            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
+        } else {
+            ColumnarValue::Array(result)
+        };
+        if result_type.is_primitive() {
+            return Ok(result);
+        }
+        memory::counted(result, args.number_rows)
+    }
+}

@@ -1,0 +1,122 @@
+//! Functions of text with PostgreSQL's meaning.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, StringArray};
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::{Result, exec_err, plan_err};
+
+use super::date_time::as_times;
+use super::kernel::{Kernel, as_texts, own_error, texts_of};
+
+/// `upper`, letter by letter. DataFusion's makes `SS` of `ß`.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Upper;
+
+impl Kernel for Upper {
+    fn name(&self) -> &'static str {
+        "upper_letters"
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Utf8)
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let texts = as_texts(&columns[0])?;
+        Ok(Arc::new(
+            texts
+                .iter()
+                .map(|text| text.map(kalam_sql::upper))
+                .collect::<StringArray>(),
+        ))
+    }
+}
+
+/// A TIMESTAMP that is joined to text.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct TimestampInText;
+
+impl Kernel for TimestampInText {
+    fn name(&self) -> &'static str {
+        "timestamp_in_text"
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Utf8)
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let times = as_times(&columns[0])?;
+        let texts = times
+            .iter()
+            .map(|time| Some(kalam_sql::timestamp_in_text(time?).map_err(own_error)));
+        texts_of(texts, self.name())
+    }
+}
+
+/// `similar_to_escape(pattern, escape)`: the regular expression that a pattern of SIMILAR TO means. DataFusion takes the
+/// pattern itself for one.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct SimilarToEscape;
+
+impl Kernel for SimilarToEscape {
+    fn name(&self) -> &'static str {
+        "similar_to_escape"
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        if types.len() != 2 || !types.iter().all(|own| own.is_string() || own.is_null()) {
+            return plan_err!("SIMILAR TO takes a pattern and an escape character as text");
+        }
+        Ok(ArrowType::Utf8)
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let (patterns, escapes) = (as_texts(&columns[0])?, as_texts(&columns[1])?);
+        let rows = patterns.iter().zip(&escapes);
+        texts_of(
+            rows.map(|(pattern, escape)| Some(regular_expression(pattern?, escape?))),
+            self.name(),
+        )
+    }
+}
+
+fn regular_expression(pattern: &str, escape: &str) -> Result<String> {
+    let mut escapes = escape.chars();
+    let (escape, None) = (escapes.next(), escapes.next()) else {
+        return exec_err!("ESCAPE takes one character");
+    };
+    let mut regex = String::from("^(?:");
+    // Two inside of `[[:alpha:]]`.
+    let mut open_brackets = 0;
+    let mut characters = pattern.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            _ if Some(character) == escape => match characters.next() {
+                // A class such as `\d`.
+                Some(letter) if letter.is_ascii_alphabetic() => regex.extend(['\\', letter]),
+                Some(itself) => regex.push_str(&regex::escape(itself.encode_utf8(&mut [0; 4]))),
+                None => {
+                    return exec_err!("the pattern of SIMILAR TO ends with its escape character");
+                }
+            },
+            '[' if open_brackets == 0 || characters.peek() == Some(&':') => {
+                open_brackets += 1;
+                regex.push('[');
+                regex.extend(characters.next_if_eq(&'^'));
+                regex.extend(characters.next_if_eq(&']'));
+            }
+            ']' if open_brackets > 0 => {
+                open_brackets -= 1;
+                regex.push(']');
+            }
+            '%' if open_brackets == 0 => regex.push_str(".*"),
+            '_' if open_brackets == 0 => regex.push('.'),
+            '(' if open_brackets == 0 => regex.push_str("(?:"),
+            '\\' | '.' | '^' | '$' | '[' | '&' | '~' => regex.extend(['\\', character]),
+            other => regex.push(other),
+        }
+    }
+    Ok(regex + ")$")
+}

@@ -1,0 +1,190 @@
+//! `to_char(value, pattern)` with PostgreSQL's patterns, in English and UTC. A pattern of a time with `%Y` or the like in
+//! it is one of strftime.
+
+mod number_patterns;
+mod time_patterns;
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _};
+use arrow::datatypes::{DataType as ArrowType, Time64NanosecondType, TimeUnit};
+use arrow::util::display::{ArrayFormatter, DurationFormat, FormatOptions};
+use datafusion::common::{Result, exec_err, plan_err};
+
+use super::date_time::{TIMESTAMP, as_intervals, as_times, calendar};
+use super::kernel::{Kernel, LastParsed, as_texts, converted, texts_of};
+use number_patterns::NumberPattern;
+use time_patterns::{Parts, TimePattern};
+
+/// The text of one row is at most some times as long as its pattern.
+const PATTERN_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct ToChar;
+
+impl Kernel for ToChar {
+    fn name(&self) -> &'static str {
+        "to_char"
+    }
+
+    fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        let may_be_text = |own: &ArrowType| own.is_string() || own.is_null();
+        match types {
+            [value, pattern]
+                if (value.is_primitive() || may_be_text(value)) && may_be_text(pattern) =>
+            {
+                Ok(ArrowType::Utf8)
+            }
+            _ => plan_err!("to_char takes a time, an interval or a number, and a pattern"),
+        }
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let (values, patterns) = (&columns[0], as_texts(&columns[1])?);
+        if patterns
+            .iter()
+            .flatten()
+            .any(|pattern| pattern.len() > PATTERN_BYTES_MAX)
+        {
+            return exec_err!("the pattern of to_char is longer than {PATTERN_BYTES_MAX} bytes");
+        }
+        if values.data_type().is_numeric() {
+            let (numbers, mut known) = (as_texts(values)?, LastParsed::new());
+            let rows = numbers.iter().zip(&patterns).map(|(number, pattern)| {
+                let number = number?;
+                Some(
+                    known
+                        .get(pattern?, NumberPattern::parse)
+                        .map(|pattern| pattern.write(number)),
+                )
+            });
+            return texts_of(rows, self.name());
+        }
+        let values = match values.data_type() {
+            own if own.is_string() || *own == ArrowType::Date32 => &converted(values, &TIMESTAMP)?,
+            _ => values,
+        };
+        let mut known = LastParsed::new();
+        let rows = parts_of(values)?
+            .into_iter()
+            .zip(&patterns)
+            .enumerate()
+            .map(|(row, (parts, pattern))| {
+                let (parts, pattern) = (parts?, pattern?);
+                Some(if is_for_arrow(pattern) {
+                    written_by_arrow(values, row, pattern)
+                } else {
+                    known
+                        .get(pattern, |pattern| Ok(TimePattern::parse(pattern)))
+                        .and_then(|pattern| pattern.write(&parts))
+                })
+            });
+        texts_of(rows, self.name())
+    }
+}
+
+fn parts_of(values: &ArrayRef) -> Result<Vec<Option<Parts>>> {
+    match values.data_type() {
+        ArrowType::Duration(_) | ArrowType::Interval(_) => {
+            let intervals = as_intervals(values)?;
+            Ok(intervals
+                .iter()
+                .map(|own| own.map(|own| Parts::of_interval(own.months, own.days, own.nanoseconds)))
+                .collect())
+        }
+        ArrowType::Time32(_) | ArrowType::Time64(_) => {
+            let nanos = converted(values, &ArrowType::Time64(TimeUnit::Nanosecond))?;
+            let nanos = nanos.as_primitive::<Time64NanosecondType>();
+            Ok(nanos
+                .iter()
+                .map(|nanos| Some(Parts::of_interval(0, 0, nanos?)))
+                .collect())
+        }
+        own => {
+            let zone = if matches!(own, ArrowType::Timestamp(_, Some(_))) {
+                "UTC"
+            } else {
+                ""
+            };
+            let parts = |micros| Ok(Parts::of_time(calendar(micros)?, zone));
+            as_times(values)?
+                .iter()
+                .map(|micros| micros.map(parts).transpose())
+                .collect()
+        }
+    }
+}
+
+/// Whether the pattern is one of strftime, or the name of a form for differences of times.
+fn is_for_arrow(pattern: &str) -> bool {
+    let is_specifier = |rest: &str| {
+        rest.starts_with(|next: char| next.is_ascii_alphanumeric() || "-_.:+".contains(next))
+    };
+    matches!(pattern, "pretty" | "ISO8601") || pattern.split('%').skip(1).any(is_specifier)
+}
+
+fn written_by_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<String> {
+    let duration = if pattern == "ISO8601" {
+        DurationFormat::ISO8601
+    } else {
+        DurationFormat::Pretty
+    };
+    let options = FormatOptions::new()
+        .with_datetime_format(Some(pattern))
+        .with_timestamp_format(Some(pattern))
+        .with_timestamp_tz_format(Some(pattern))
+        .with_time_format(Some(pattern))
+        .with_duration_format(duration);
+    Ok(ArrayFormatter::try_new(values, &options)?
+        .value(row)
+        .try_to_string()?)
+}
+
+/// Takes `word` off the front of a pattern, if it stands there in capitals or in small letters.
+fn eat(rest: &mut &str, word: &str) -> bool {
+    let after = rest
+        .strip_prefix(word)
+        .or_else(|| rest.strip_prefix(&word.to_ascii_lowercase()));
+    after.map(|after| *rest = after).is_some()
+}
+
+/// Takes what stands for itself off the front of a pattern: text in double quotes, or one character.
+fn eat_text(rest: &mut &str) -> String {
+    let mut characters = rest.chars();
+    let mut text = String::new();
+    match characters.next() {
+        Some('"') => {
+            while let Some(character) = characters.next().filter(|character| *character != '"') {
+                text.extend(if character == '\\' {
+                    characters.next()
+                } else {
+                    Some(character)
+                });
+            }
+        }
+        Some('\\') if characters.as_str().starts_with('"') => text.extend(characters.next()),
+        other => text.extend(other),
+    }
+    *rest = characters.as_str();
+    text
+}
+
+/// What follows the digits of an ordinal number in English.
+fn ordinal_suffix(digits: &str) -> &'static str {
+    match digits.as_bytes() {
+        [.., b'1', _] => "th",
+        [.., b'1'] => "st",
+        [.., b'2'] => "nd",
+        [.., b'3'] => "rd",
+        _ => "th",
+    }
+}
+
+/// `text` in the letters of a pattern: `MONTH`, `Month` or `month`.
+fn in_case_of(pattern: &str, text: &str) -> String {
+    if !pattern.contains(char::is_lowercase) {
+        text.to_ascii_uppercase()
+    } else if pattern.starts_with(char::is_lowercase) {
+        text.to_ascii_lowercase()
+    } else {
+        text.to_owned()
+    }
+}

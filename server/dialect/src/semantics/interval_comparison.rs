@@ -1,0 +1,109 @@
+//! Intervals that are compared by how long they are.
+//!
+//! DataFusion looks at months, then at days, then at the rest: 300 hours would be less than a day, and
+//! `now() - created_at > INTERVAL '1 day'` never true. Here a day has 24 hours and a month 30 days, as in PostgreSQL.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::array::{ArrayRef, AsArray as _, Decimal128Array};
+use arrow::compute::cast;
+use arrow::datatypes::{
+    DECIMAL128_MAX_PRECISION, DataType as ArrowType, IntervalMonthDayNano, IntervalMonthDayNanoType,
+};
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::InList;
+use datafusion::logical_expr::{
+    Between, BinaryExpr, ColumnarValue, Expr, ExprSchemable as _, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility,
+};
+
+use super::functions::date_time::INTERVAL;
+use crate::common::plan_inspection::compares;
+
+/// A comparison of intervals as one of their lengths; every other expression as it is.
+pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+    let mut operands: Vec<&mut Expr> = match &mut expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(*op) => vec![left, right],
+        Expr::Between(Between {
+            expr, low, high, ..
+        }) => vec![expr, low, high],
+        Expr::InList(InList { expr, list, .. }) => {
+            let mut operands = vec![&mut **expr];
+            operands.extend(list);
+            operands
+        }
+        _ => return Transformed::no(expr),
+    };
+    // Types are settled: all operands have the same one.
+    let is_interval = operands[0]
+        .get_type(schema)
+        .is_ok_and(|own| matches!(own, ArrowType::Interval(_)));
+    if is_interval {
+        for operand in &mut operands {
+            let interval = std::mem::take(*operand);
+            **operand = LENGTH.call(vec![interval]);
+        }
+    }
+    Transformed::new_transformed(expr, is_interval)
+}
+
+/// Whether the comparison of constants may be one of intervals.
+pub(super) const fn is_interval(value: &ScalarValue) -> bool {
+    matches!(value, ScalarValue::IntervalMonthDayNano(_))
+}
+
+static LENGTH: LazyLock<ScalarUDF> = LazyLock::new(|| {
+    ScalarUDF::new_from_impl(Length {
+        signature: Signature::any(1, Volatility::Immutable),
+    })
+});
+
+/// How long an interval is, in nanoseconds.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Length {
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for Length {
+    fn name(&self) -> &str {
+        "interval_length"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, 0))
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        Ok(match &args.args[0] {
+            ColumnarValue::Array(intervals) => ColumnarValue::Array(lengths(intervals)?),
+            ColumnarValue::Scalar(interval) => {
+                let length = lengths(&interval.to_array()?)?;
+                ColumnarValue::Scalar(ScalarValue::try_from_array(&length, 0)?)
+            }
+        })
+    }
+}
+
+fn lengths(intervals: &ArrayRef) -> Result<ArrayRef> {
+    // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+    let intervals = cast(intervals, &INTERVAL)?;
+    let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
+    let lengths: Decimal128Array = intervals.unary(nanoseconds);
+    let lengths = lengths.with_precision_and_scale(DECIMAL128_MAX_PRECISION, 0)?;
+    Ok(Arc::new(lengths))
+}
+
+fn nanoseconds(interval: IntervalMonthDayNano) -> i128 {
+    const DAY: i128 = 24 * 60 * 60 * 1_000_000_000;
+    let days = i128::from(interval.months) * 30 + i128::from(interval.days);
+    days * DAY + i128::from(interval.nanoseconds)
+}

@@ -1,0 +1,74 @@
+//! `||` between JSON values, which DataFusion would join as text. The rules are those of `kalam_sql` for expressions without the planner.
+
+use std::mem::take;
+
+use arrow::array::ArrayRef;
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable as _, Operator};
+use kalam_link_core::DataType;
+
+use super::functions::kernel::{Kernel, as_texts, own_error, texts_of};
+use super::numeric_casts::Failure;
+use super::uuid_json_casts::checked_text;
+use crate::common::wire_types::wire_type;
+
+/// The call that replaces `binary`, if that concatenates JSON. One operand must have that type; the other may be a literal or a bound
+/// parameter that holds an object or array.
+pub(super) fn json_concat(binary: &mut BinaryExpr, schema: &DFSchema) -> Option<Expr> {
+    if binary.op != Operator::StringConcat {
+        return None;
+    }
+    let BinaryExpr { left, right, .. } = binary;
+    let left_is_json = is_json(left, schema) || is_json_column_with_default(left, schema);
+    let concatenates = match (left_is_json, is_json(right, schema)) {
+        (true, true) => true,
+        (true, false) => is_container(right),
+        (false, true) => is_container(left),
+        (false, false) => false,
+    };
+    concatenates.then(|| {
+        let merged = JsonConcat.call(vec![take(&mut **left), take(&mut **right)]);
+        checked_text(merged, DataType::Json, Failure::Error)
+    })
+}
+
+fn is_json(expr: &Expr, schema: &DFSchema) -> bool {
+    // Operators never return JSON, and a long chain of them is slow to ask for its type.
+    !matches!(expr, Expr::BinaryExpr(_) | Expr::Literal(..))
+        && expr
+            .to_field(schema)
+            .is_ok_and(|(_, field)| wire_type(&field) == DataType::Json)
+}
+
+fn is_json_column_with_default(expr: &Expr, schema: &DFSchema) -> bool {
+    matches!(expr, Expr::ScalarFunction(call) if call.name() == "coalesce"
+        && matches!(&call.args[..], [column @ Expr::Column(_), _, ..] if is_json(column, schema)))
+}
+
+fn is_container(expr: &Expr) -> bool {
+    let text = expr.as_literal().and_then(|value| value.try_as_str()?);
+    text.is_some_and(kalam_sql::is_json_container)
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct JsonConcat;
+
+impl Kernel for JsonConcat {
+    fn name(&self) -> &'static str {
+        "json_concat"
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Utf8)
+    }
+
+    fn compute(&self, columns: &[ArrayRef], _: &ArrowType) -> Result<ArrayRef> {
+        let (left, right) = (as_texts(&columns[0])?, as_texts(&columns[1])?);
+        let merged = left
+            .iter()
+            .zip(&right)
+            .map(|(left, right)| Some(kalam_sql::json_concat(left?, right?).map_err(own_error)));
+        texts_of(merged, self.name())
+    }
+}

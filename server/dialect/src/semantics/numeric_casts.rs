@@ -1,0 +1,121 @@
+//! Casts of numbers that round.
+//!
+//! Arrow cuts the fraction off for an integer, and goes between floats and decimals by a multiplication that is itself
+//! rounded. DataFusion also takes a cast off a column that is compared with a constant and casts the constant instead,
+//! although `CAST(1.4 AS BIGINT) = 1` is true and `1.4 = 1.000` is not. As calls, such casts stay where they are.
+
+use std::fmt::{Display, LowerExp};
+use std::sync::Arc;
+
+use arrow::array::{Array as _, ArrayRef, AsArray as _, Decimal128Array, Float64Array};
+use arrow::compute::cast;
+use arrow::datatypes::{
+    ArrowPrimitiveType, DECIMAL128_MAX_PRECISION, DataType as ArrowType, Decimal128Type,
+    Float32Type, Float64Type,
+};
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, Result};
+use datafusion::logical_expr::{Expr, ExprSchemable as _};
+use kalam_link_core::Decimal;
+use kalam_sql::decimals::{self, Digits};
+
+use super::checked_arithmetic::is_float;
+use super::functions::decimal_arithmetic::{decimal_of, decimal_type, digits_of};
+use super::functions::floats::RoundToEven;
+use super::functions::kernel::{Kernel, converted, own_error};
+
+/// A cast that may round as a call; every other expression as it is.
+pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+    let (input, target, failure) = match &expr {
+        Expr::Cast(cast) => (&cast.expr, cast.field.data_type(), Failure::Error),
+        Expr::TryCast(cast) => (&cast.expr, cast.field.data_type(), Failure::Null),
+        _ => return Transformed::no(expr),
+    };
+    if !input.get_type(schema).is_ok_and(|own| rounds(&own, target)) {
+        return Transformed::no(expr);
+    }
+    let cast = RoundingCast {
+        target: target.clone(),
+        failure,
+    };
+    Transformed::yes(cast.call(vec![Expr::clone(input)]))
+}
+
+fn rounds(from: &ArrowType, to: &ArrowType) -> bool {
+    match (from, to) {
+        (ArrowType::Decimal128(_, scale), ArrowType::Decimal128(_, kept)) => kept < scale,
+        (ArrowType::Decimal128(_, scale @ 0..), _) => {
+            is_float(to) || (*scale > 0 && to.is_integer())
+        }
+        _ => is_float(from) && digits_of(to).is_some(),
+    }
+}
+
+/// What becomes of a value that the new type cannot hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Failure {
+    /// CAST.
+    Error,
+    /// TRY_CAST.
+    Null,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct RoundingCast {
+    target: ArrowType,
+    failure: Failure,
+}
+
+impl Kernel for RoundingCast {
+    fn name(&self) -> &'static str {
+        "rounding_cast"
+    }
+
+    fn result_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(self.target.clone())
+    }
+
+    fn makes_nulls(&self) -> bool {
+        self.failure == Failure::Null
+    }
+
+    fn compute(&self, columns: &[ArrayRef], target: &ArrowType) -> Result<ArrayRef> {
+        let numbers = &columns[0];
+        let rounded: ArrayRef = match (numbers.data_type(), digits_of(target)) {
+            (ArrowType::Decimal128(_, scale), None) => {
+                let nearest = |unscaled| decimal_of(unscaled, *scale).map(decimals::to_double);
+                let doubles: Float64Array = numbers
+                    .as_primitive::<Decimal128Type>()
+                    .try_unary(nearest)
+                    .map_err(own_error)?;
+                Arc::new(doubles)
+            }
+            (ArrowType::Decimal128(..), _) if target.is_integer() => {
+                converted(numbers, &ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, 0))?
+            }
+            _ if target.is_integer() => RoundToEven.compute(columns, &ArrowType::Float64)?,
+            (ArrowType::Float32, Some(digits)) => self.by_digits::<Float32Type>(numbers, digits)?,
+            (ArrowType::Float64, Some(digits)) => self.by_digits::<Float64Type>(numbers, digits)?,
+            _ => Arc::clone(numbers),
+        };
+        match self.failure {
+            Failure::Error => converted(&rounded, target),
+            Failure::Null => Ok(cast(&rounded, target)?),
+        }
+    }
+}
+
+impl RoundingCast {
+    fn by_digits<T>(&self, floats: &ArrayRef, digits: Digits) -> Result<ArrayRef>
+    where
+        T: ArrowPrimitiveType<Native: LowerExp + Display>,
+    {
+        let floats = floats.as_primitive::<T>();
+        let nearest = |float| decimals::from_float(float, digits).map(Decimal::unscaled);
+        let numbers: Decimal128Array = match self.failure {
+            Failure::Error => floats.try_unary(nearest).map_err(own_error)?,
+            Failure::Null => floats.unary_opt(|float| nearest(float).ok()),
+        };
+        Ok(Arc::new(numbers.with_data_type(decimal_type(digits))))
+    }
+}

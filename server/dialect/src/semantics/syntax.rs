@@ -1,0 +1,195 @@
+//! Syntax trees made ready for planning: names that the planner needs, or reads otherwise than SQL means them.
+//!
+//! Tables show `_seq` only to statements that name it. In these, every wildcard that would take it in from a table gets
+//! an EXCLUDE; one over several tables becomes one wildcard per table. A subquery that selects `_seq` by name offers it
+//! like any other column.
+//!
+//! Where tables are joined by the names of columns, these names stand for both tables.
+
+mod cte_scopes;
+mod expression_builders;
+pub(crate) mod from_clause;
+mod from_sources;
+pub(crate) mod generated_names;
+pub(crate) mod ignored_clauses;
+pub(crate) mod operators;
+mod row_comparisons;
+mod series_in_select;
+mod using_columns;
+mod wildcard_expansion;
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    self, Expr, Ident, ObjectName, OrderBy, Query, Select, SetExpr, Visit as _, VisitMut, Visitor,
+    VisitorMut,
+};
+use kalam_store::arrow_types::SEQ_COLUMN;
+
+use crate::common::identifiers::folded;
+use crate::error::Error;
+use cte_scopes::Scopes;
+use from_clause::{FromReader, joins_by_name};
+use generated_names::name_subqueries;
+
+/// Whether a table shows its `_seq` column. It does so in statements that name it, whose wildcards then leave it out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SeqColumn {
+    Hidden,
+    Offered,
+}
+
+/// What is known of tables and views by their names.
+pub trait Relations {
+    /// The error of a failed lookup, which [`prepare`] passes on to its caller.
+    type Error: From<Error>;
+
+    /// Whether `name` means a table, which has `_seq`.
+    fn has_seq(&self, name: &ObjectName) -> bool;
+
+    /// The columns that `*` shows. `None` if the name cannot mean anything, which the planner says.
+    fn columns(&self, name: &ObjectName) -> Result<Option<Vec<String>>, Self::Error>;
+}
+
+/// Makes `query` ready.
+pub fn prepare<R: Relations>(
+    mut query: Query,
+    relations: &R,
+) -> Result<(Query, SeqColumn), R::Error> {
+    name_subqueries(&mut query);
+    generated_names::tell_columns_apart(&mut query);
+    generated_names::name_columns(&mut query.body);
+    let seq = if mentions_seq(&query) {
+        SeqColumn::Offered
+    } else {
+        SeqColumn::Hidden
+    };
+    let mut selects = Selects {
+        relations,
+        scopes: Scopes::default(),
+        offers_seq: seq == SeqColumn::Offered,
+    };
+    match VisitMut::visit(&mut query, &mut selects) {
+        ControlFlow::Continue(()) => Ok((query, seq)),
+        ControlFlow::Break(error) => Err(error),
+    }
+}
+
+/// Rewrites each SELECT, those inside of others first.
+struct Selects<'a, R> {
+    relations: &'a R,
+    scopes: Scopes,
+    offers_seq: bool,
+}
+
+impl<R: Relations> VisitorMut for Selects<'_, R> {
+    type Break = R::Error;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
+        self.scopes.enter(query);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<R::Error> {
+        let rewritten = self.rewrite_all(&mut query.body, query.order_by.as_mut());
+        self.scopes.leave();
+        match rewritten {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(error) => ControlFlow::Break(error),
+        }
+    }
+}
+
+impl<R: Relations> Selects<'_, R> {
+    fn rewrite_all(
+        &self,
+        body: &mut SetExpr,
+        order_by: Option<&mut OrderBy>,
+    ) -> Result<(), R::Error> {
+        match body {
+            SetExpr::Select(select) => self.rewrite(select, order_by),
+            SetExpr::SetOperation { left, right, .. } => {
+                self.rewrite_all(left, None)?;
+                self.rewrite_all(right, None)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn rewrite(&self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<(), R::Error> {
+        let by_name = select.from.iter_mut().any(joins_by_name);
+        if !by_name && !self.offers_seq {
+            return Ok(());
+        }
+        let mut from = FromReader {
+            relations: self.relations,
+            scopes: &self.scopes,
+            offers_seq: self.offers_seq,
+            by_name,
+            has_outer: false,
+        };
+        let mut parts = Vec::new();
+        for tables in &mut select.from {
+            parts.extend(from.read(tables)?);
+        }
+        let has_outer = from.has_outer;
+        if by_name {
+            using_columns::resolve_select(select, order_by, &parts)?;
+        }
+        Ok(wildcard_expansion::write_out(select, &parts, has_outer)?)
+    }
+}
+
+fn mentions_seq(query: &Query) -> bool {
+    struct Mentions;
+    impl Visitor for Mentions {
+        type Break = ();
+        fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+            let last = match expr {
+                Expr::Identifier(ident) => Some(ident),
+                Expr::CompoundIdentifier(parts) => parts.last(),
+                _ => None,
+            };
+            if last.is_some_and(is_seq) {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        }
+    }
+    query.visit(&mut Mentions).is_break()
+}
+
+fn is_seq(ident: &Ident) -> bool {
+    folded(ident) == SEQ_COLUMN
+}
+
+/// Parameters that a query uses: the largest position.
+pub fn parameters(query: &Query) -> Result<usize, Error> {
+    struct Parameters(Result<usize, Error>);
+    impl Visitor for Parameters {
+        type Break = ();
+        fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<()> {
+            let ast::Value::Placeholder(name) = &value.value else {
+                return ControlFlow::Continue(());
+            };
+            match (
+                name.strip_prefix('$')
+                    .and_then(|digits| digits.parse::<usize>().ok()),
+                &mut self.0,
+            ) {
+                (Some(position), Ok(largest)) if position > 0 => *largest = position.max(*largest),
+                _ => {
+                    self.0 = Err(Error::Plan {
+                        message: format!("`{name}` is not a parameter: write $1, $2, …"),
+                    });
+                    return ControlFlow::Break(());
+                }
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut parameters = Parameters(Ok(0));
+    let _ = query.visit(&mut parameters);
+    parameters.0
+}

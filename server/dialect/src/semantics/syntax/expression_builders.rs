@@ -1,0 +1,39 @@
+//! Builds expressions of a syntax tree, and takes them apart.
+
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
+};
+
+use crate::common::identifiers::folded;
+
+/// The name and the arguments of a call.
+pub(super) fn call_parts(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
+    let Expr::Function(function) = expr else {
+        return None;
+    };
+    let name = folded(function.name.0.last()?.as_ident()?);
+    let FunctionArguments::List(list) = &mut function.args else {
+        return Some((name, Vec::new()));
+    };
+    let args = list.args.iter_mut().filter_map(|arg| match arg {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+        _ => None,
+    });
+    Some((name, args.collect()))
+}
+
+pub(super) fn call(name: &str, args: Vec<Expr>) -> Expr {
+    Expr::Function(kalam_sql::call(Ident::new(name).into(), args))
+}
+
+pub(super) fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
+    Expr::BinaryOp {
+        left: Box::new(left),
+        op,
+        right: Box::new(right),
+    }
+}
+
+pub(super) fn take(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, Expr::value(Value::Null))
+}

@@ -1,0 +1,234 @@
+//! Reads FROM: what it offers, with the conditions of its joins made ready.
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias, TableAliasColumnDef, TableFactor,
+    TableWithJoins, Value,
+};
+use kalam_store::arrow_types::SEQ_COLUMN;
+
+use super::cte_scopes::Scopes;
+use super::from_sources::{self, Joining, Part, Source, columns_of, quoted};
+use super::{Relations, using_columns};
+use crate::common::identifiers::folded;
+use crate::error::Error;
+
+/// Whether some tables are joined by the names of columns.
+pub(super) fn joins_by_name(from: &mut TableWithJoins) -> bool {
+    has_join(from, &|constraint| {
+        matches!(
+            constraint,
+            JoinConstraint::Using(_) | JoinConstraint::Natural
+        )
+    })
+}
+
+/// Whether the constraint of any join, nested ones included, satisfies `is_wanted`.
+pub fn has_join(from: &mut TableWithJoins, is_wanted: &impl Fn(&JoinConstraint) -> bool) -> bool {
+    let nested = |factor: &mut TableFactor| match factor {
+        TableFactor::NestedJoin {
+            table_with_joins, ..
+        } => has_join(table_with_joins, is_wanted),
+        _ => false,
+    };
+    nested(&mut from.relation)
+        || from.joins.iter_mut().any(|join| {
+            constraint(&mut join.join_operator).is_some_and(|constraint| is_wanted(constraint))
+                || nested(&mut join.relation)
+        })
+}
+
+/// Reads one FROM after the other.
+pub(super) struct FromReader<'a, R> {
+    pub relations: &'a R,
+    pub scopes: &'a Scopes,
+    /// Tables show `_seq`.
+    pub offers_seq: bool,
+    /// Names of columns matter.
+    pub by_name: bool,
+    /// Rows may come without a partner.
+    pub has_outer: bool,
+}
+
+impl<R: Relations> FromReader<'_, R> {
+    pub fn read(&mut self, from: &mut TableWithJoins) -> Result<Vec<Part>, R::Error> {
+        let mut parts = self.factor(&mut from.relation)?;
+        for join in &mut from.joins {
+            let right = self.factor(&mut join.relation)?;
+            parts = self.join(parts, right, &mut join.join_operator)?;
+        }
+        Ok(parts)
+    }
+
+    fn join(
+        &mut self,
+        mut left: Vec<Part>,
+        mut right: Vec<Part>,
+        operator: &mut JoinOperator,
+    ) -> Result<Vec<Part>, Error> {
+        let shown = Shown::of(operator);
+        let mut constraint = constraint(operator);
+        if let Some(constraint @ JoinConstraint::Natural) = constraint.as_deref_mut() {
+            *constraint = natural(&left, &right)?;
+        }
+        if let Some(JoinConstraint::Using(columns)) = &constraint {
+            let names = columns.iter().filter_map(|name| name.0.last()?.as_ident());
+            let names = names.map(folded).collect::<Vec<_>>();
+            return Ok(match shown {
+                Shown::Left => left,
+                Shown::Right => right,
+                Shown::Both(joining) => {
+                    self.has_outer |= joining != Joining::Inner;
+                    from_sources::merge(left, right, &names, joining)
+                }
+            });
+        }
+        let at = left.len();
+        left.append(&mut right);
+        if let Some(JoinConstraint::On(condition)) = constraint {
+            using_columns::resolve(condition, &left)?;
+        }
+        match shown {
+            Shown::Left => left.truncate(at),
+            Shown::Right => drop(left.drain(..at)),
+            Shown::Both(_) => {}
+        }
+        Ok(left)
+    }
+
+    fn factor(&mut self, factor: &mut TableFactor) -> Result<Vec<Part>, R::Error> {
+        let named = |alias: &TableAlias| ObjectName::from(vec![alias.name.clone()]);
+        let source = match factor {
+            TableFactor::Table {
+                name,
+                alias,
+                args: None,
+                ..
+            } => self.table(name, alias.as_mut())?,
+            TableFactor::Derived {
+                subquery, alias, ..
+            } => Source {
+                qualifier: alias.as_ref().map(named),
+                columns: columns_of(subquery, alias.as_ref()),
+                has_seq: false,
+                merged: Vec::new(),
+            },
+            TableFactor::NestedJoin {
+                table_with_joins,
+                alias,
+            } => {
+                let parts = self.read(table_with_joins)?;
+                let has_seq = |part: &Part| matches!(part, Part::Source(source) if source.has_seq);
+                match alias {
+                    None => return Ok(parts),
+                    Some(_) if parts.iter().any(has_seq) => {
+                        return Err(Error::unsupported(
+                            "a name for a whole JOIN in a statement that names _seq",
+                        )
+                        .into());
+                    }
+                    Some(alias) => unknown(Some(named(alias))),
+                }
+            }
+            TableFactor::UNNEST { alias, .. }
+            | TableFactor::Function { alias, .. }
+            | TableFactor::Table { alias, .. } => unknown(alias.as_ref().map(named)),
+            _ => unknown(None),
+        };
+        Ok(vec![Part::Source(source)])
+    }
+
+    fn table(&self, name: &ObjectName, alias: Option<&mut TableAlias>) -> Result<Source, R::Error> {
+        let cte = self.scopes.find(name);
+        let has_seq = self.offers_seq && cte.is_none() && self.relations.has_seq(name);
+        let mut columns = match cte {
+            Some(cte) => cte.columns.clone(),
+            None if self.by_name => self.relations.columns(name)?,
+            None => None,
+        };
+        let qualifier = match alias {
+            None => name.clone(),
+            Some(alias) => {
+                if !alias.columns.is_empty() {
+                    let names = alias.columns.iter().map(|column| folded(&column.name));
+                    columns = Some(names.collect());
+                    if has_seq {
+                        // The planner wants a name for each column.
+                        alias.columns.push(TableAliasColumnDef {
+                            name: quoted(SEQ_COLUMN),
+                            data_type: None,
+                        });
+                    }
+                }
+                ObjectName::from(vec![alias.name.clone()])
+            }
+        };
+        Ok(Source {
+            qualifier: Some(qualifier),
+            columns,
+            has_seq,
+            merged: Vec::new(),
+        })
+    }
+}
+
+/// A source of which only the planner knows the columns.
+fn unknown(qualifier: Option<ObjectName>) -> Source {
+    Source {
+        qualifier,
+        columns: None,
+        has_seq: false,
+        merged: Vec::new(),
+    }
+}
+
+/// What NATURAL means for these two.
+fn natural(left: &[Part], right: &[Part]) -> Result<JoinConstraint, Error> {
+    let Some(names) = from_sources::common(left, right) else {
+        return Err(Error::Unsupported {
+            what: "NATURAL JOIN of a subquery with `*`".to_owned(),
+            hint: Some("name the columns with USING".to_owned()),
+        });
+    };
+    if names.is_empty() {
+        return Ok(JoinConstraint::On(Expr::value(Value::Boolean(true))));
+    }
+    let names = names.iter().map(|name| vec![quoted(name)].into());
+    Ok(JoinConstraint::Using(names.collect()))
+}
+
+/// Which sides of a join `*` shows.
+enum Shown {
+    Left,
+    Right,
+    Both(Joining),
+}
+
+impl Shown {
+    fn of(operator: &JoinOperator) -> Self {
+        match operator {
+            JoinOperator::LeftSemi(_) | JoinOperator::LeftAnti(_) => Self::Left,
+            JoinOperator::RightSemi(_) | JoinOperator::RightAnti(_) => Self::Right,
+            JoinOperator::Left(_) | JoinOperator::LeftOuter(_) => Self::Both(Joining::Left),
+            JoinOperator::Right(_) | JoinOperator::RightOuter(_) => Self::Both(Joining::Right),
+            JoinOperator::FullOuter(_) => Self::Both(Joining::Full),
+            _ => Self::Both(Joining::Inner),
+        }
+    }
+}
+
+fn constraint(operator: &mut JoinOperator) -> Option<&mut JoinConstraint> {
+    match operator {
+        JoinOperator::Join(constraint)
+        | JoinOperator::Inner(constraint)
+        | JoinOperator::Left(constraint)
+        | JoinOperator::LeftOuter(constraint)
+        | JoinOperator::Right(constraint)
+        | JoinOperator::RightOuter(constraint)
+        | JoinOperator::FullOuter(constraint)
+        | JoinOperator::LeftSemi(constraint)
+        | JoinOperator::RightSemi(constraint)
+        | JoinOperator::LeftAnti(constraint)
+        | JoinOperator::RightAnti(constraint) => Some(constraint),
+        _ => None,
+    }
+}

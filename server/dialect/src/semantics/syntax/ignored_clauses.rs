@@ -1,0 +1,180 @@
+//! Clauses that DataFusion would read and ignore, refused by name, and ESCAPE in the one form that it runs.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    DuplicateTreatment, Expr, Function, FunctionArgumentClause, FunctionArguments, Query, Value,
+    ValueWithSpan, VisitMut as _, VisitorMut,
+};
+
+use crate::common::identifiers::folded;
+use crate::error::Error;
+
+/// The escape character of patterns that name none.
+const ESCAPE: char = '\\';
+
+/// How a function treats what is written around its arguments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FunctionKind {
+    /// Gives a value for each row by itself.
+    Scalar,
+    /// With OVER it looks at every row of its window. Some are aggregates without.
+    Window,
+    /// DataFusion itself says what these do not take.
+    Aggregate,
+}
+
+/// Makes `query` one of which the planner understands every clause.
+pub fn settle(query: &mut Query, kind_of: impl Fn(&str) -> FunctionKind) -> Result<(), Error> {
+    match query.visit(&mut Clauses(kind_of)) {
+        ControlFlow::Continue(()) => Ok(()),
+        ControlFlow::Break(error) => Err(error),
+    }
+}
+
+struct Clauses<F>(F);
+
+impl<F: Fn(&str) -> FunctionKind> VisitorMut for Clauses<F> {
+    type Break = Error;
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        let settled = match expr {
+            Expr::Function(function) => self.check(function),
+            Expr::Like {
+                pattern,
+                escape_char,
+                ..
+            }
+            | Expr::ILike {
+                pattern,
+                escape_char,
+                ..
+            } => unescape(pattern, escape_char),
+            _ => Ok(()),
+        };
+        match settled {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(error) => ControlFlow::Break(error),
+        }
+    }
+}
+
+impl<F: Fn(&str) -> FunctionKind> Clauses<F> {
+    fn check(&self, function: &Function) -> Result<(), Error> {
+        let Some(name) = function.name.0.last().and_then(|part| part.as_ident()) else {
+            return Ok(());
+        };
+        let kind = (self.0)(&folded(name));
+        let ignored = match kind {
+            FunctionKind::Window if function.over.is_some() => ignored_by_windows(function),
+            FunctionKind::Window | FunctionKind::Aggregate => None,
+            FunctionKind::Scalar => ignored_by_windows(function)
+                .or_else(|| function.over.is_some().then_some("OVER"))
+                .or_else(|| (!function.within_group.is_empty()).then_some("WITHIN GROUP"))
+                .or_else(|| ignored_by_scalars(function)),
+        };
+        match ignored {
+            None => Ok(()),
+            Some(clause) => Err(Error::unsupported(format!("{clause} of `{name}`"))),
+        }
+    }
+}
+
+fn ignored_by_windows(function: &Function) -> Option<&'static str> {
+    if function.filter.is_some() {
+        return Some("FILTER");
+    }
+    match &function.args {
+        FunctionArguments::List(list)
+            if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) =>
+        {
+            Some("DISTINCT")
+        }
+        _ => None,
+    }
+}
+
+fn ignored_by_scalars(function: &Function) -> Option<&'static str> {
+    const NULLS: &str = "IGNORE or RESPECT NULLS";
+    if function.null_treatment.is_some() {
+        return Some(NULLS);
+    }
+    let FunctionArguments::List(list) = &function.args else {
+        return None;
+    };
+    list.clauses.iter().find_map(|clause| match clause {
+        FunctionArgumentClause::OrderBy(_) => Some("ORDER BY"),
+        FunctionArgumentClause::IgnoreOrRespectNulls(_) => Some(NULLS),
+        _ => None,
+    })
+}
+
+/// Brings a pattern with an escape character of its own into the form without one.
+fn unescape(pattern: &mut Expr, escape_char: &mut Option<ValueWithSpan>) -> Result<(), Error> {
+    let Some(Value::SingleQuotedString(written)) = escape_char.as_ref().map(|one| &one.value)
+    else {
+        return Ok(());
+    };
+    let mut characters = written.chars();
+    let (Some(escape), None) = (characters.next(), characters.next()) else {
+        return Err(kalam_sql::Error::Invalid {
+            message: "ESCAPE takes one character".to_owned(),
+            hint: None,
+        }
+        .into());
+    };
+    if escape == ESCAPE {
+        return Ok(());
+    }
+    let Expr::Value(ValueWithSpan {
+        value: Value::SingleQuotedString(text),
+        ..
+    }) = pattern
+    else {
+        return Err(Error::unsupported(format!(
+            "ESCAPE after the pattern `{pattern}`, which is no text constant,"
+        )));
+    };
+    *text = with_default_escape(text, escape);
+    *escape_char = None;
+    Ok(())
+}
+
+fn with_default_escape(pattern: &str, escape: char) -> String {
+    let mut rewritten = String::with_capacity(pattern.len() + 8);
+    let mut characters = pattern.chars();
+    while let Some(character) = characters.next() {
+        let literal = if character == escape {
+            // At the end it stands for itself.
+            characters.next().unwrap_or(escape)
+        } else if matches!(character, '%' | '_') {
+            rewritten.push(character);
+            continue;
+        } else {
+            character
+        };
+        if matches!(literal, '%' | '_' | ESCAPE) {
+            rewritten.push(ESCAPE);
+        }
+        rewritten.push(literal);
+    }
+    rewritten
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_default_escape;
+
+    #[test]
+    fn patterns_keep_their_meaning_without_an_escape_character() {
+        for (pattern, rewritten) in [
+            ("50!%", r"50\%"),
+            ("!!_%", "!_%"),
+            (r"a\%", r"a\\%"),
+            ("a!b!", "ab!"),
+            ("%!_", r"%\_"),
+        ] {
+            assert_eq!(with_default_escape(pattern, '!'), rewritten, "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Operators and literals to which DataFusion gives another meaning than PostgreSQL, spelled out as calls and plain
+//! comparisons.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, CastKind, DataType, Expr, Query, Select, UnaryOperator, Value, ValueWithSpan,
+    VisitMut as _, VisitorMut,
+};
+use kalam_sql::VectorMetric;
+
+use super::expression_builders::{binary, call, call_parts, take};
+use super::row_comparisons::RowComparisons;
+use super::series_in_select;
+use crate::error::Error;
+
+/// Comes after the result columns have got their names, which are what was written.
+pub fn spell_out(query: &mut Query) -> Result<(), Error> {
+    query
+        .visit(&mut Operators::default())
+        .break_value()
+        .map_or(Ok(()), Err)
+}
+
+#[derive(Default)]
+struct Operators {
+    rows: RowComparisons,
+}
+
+impl VisitorMut for Operators {
+    type Break = Error;
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Error> {
+        series_in_select::as_rows(select);
+        ControlFlow::Continue(())
+    }
+
+    // Before its parts, so that a number is seen with its sign.
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        if let Some(call) = as_call(expr) {
+            *expr = call;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        mark_vector_arguments(expr);
+        mark_list_arguments(expr);
+        self.rows
+            .spell_out(expr)
+            .map_or_else(ControlFlow::Break, ControlFlow::Continue)
+    }
+}
+
+fn as_call(expr: &mut Expr) -> Option<Expr> {
+    let text = |text: String| Expr::value(Value::SingleQuotedString(text));
+    Some(match expr {
+        Expr::Value(_) => call("float8", vec![text(double_digits(expr)?.to_owned())]),
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus,
+            expr,
+        } => call("float8", vec![text(format!("-{}", double_digits(expr)?))]),
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::BitwiseXor,
+            right,
+        } => call("power", vec![take(left), take(right)]),
+        Expr::BinaryOp { left, op, right } => match VectorMetric::of_operator(op)? {
+            VectorMetric::Euclidean => call("array_distance", vec![take(left), take(right)]),
+            VectorMetric::NegativeInnerProduct => Expr::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr: Box::new(call("inner_product", vec![take(left), take(right)])),
+            },
+            // The meaning of `<=>` depends on the types of its operands.
+            _ => return None,
+        },
+        Expr::AtTimeZone {
+            timestamp,
+            time_zone,
+        } => {
+            now_as_datetime(timestamp);
+            call("timezone", vec![take(time_zone), take(timestamp)])
+        }
+        Expr::Function(_) => {
+            if let ("timezone", [_, time]) = call_parts(expr)
+                .as_mut()
+                .map(|(name, args)| (name.as_str(), &mut args[..]))?
+            {
+                now_as_datetime(time);
+            }
+            return None;
+        }
+        Expr::SimilarTo {
+            negated,
+            expr,
+            pattern,
+            escape_char,
+        } => {
+            let escape = escape_char
+                .take()
+                .map_or_else(|| text("\\".to_owned()), Expr::Value);
+            let op = if *negated {
+                BinaryOperator::PGRegexNotMatch
+            } else {
+                BinaryOperator::PGRegexMatch
+            };
+            binary(
+                take(expr),
+                op,
+                call("similar_to_escape", vec![take(pattern), escape]),
+            )
+        }
+        _ => return None,
+    })
+}
+
+/// Lets vector functions take strings.
+fn mark_vector_arguments(expr: &mut Expr) {
+    if let Some((name, arguments)) = call_parts(expr)
+        && VectorMetric::of_function(&name).is_some()
+    {
+        for argument in arguments {
+            *argument = call("vector_argument", vec![take(argument)]);
+        }
+    }
+}
+
+/// Lets lists and items with different digits pass the planner's first look at them.
+fn mark_list_arguments(expr: &mut Expr) {
+    let is_list = |side: &Expr| matches!(side, Expr::Array(_));
+    let arguments: Vec<&mut Expr> = match expr {
+        Expr::AnyOp { left, right, .. } | Expr::AllOp { left, right, .. } => match **right {
+            Expr::Subquery(_) => return,
+            _ => vec![left, right],
+        },
+        Expr::BinaryOp {
+            left,
+            op: BinaryOperator::StringConcat,
+            right,
+        } => match is_list(left) || is_list(right) {
+            true => vec![left, right],
+            false => return,
+        },
+        _ => match call_parts(expr) {
+            Some((name, args))
+                if args.len() > 1 && (name.starts_with("array_") || name.starts_with("list_")) =>
+            {
+                args
+            }
+            _ => return,
+        },
+    };
+    for argument in arguments {
+        if !matches!(argument, Expr::Value(value) if !matches!(value.value, Value::Number(..))) {
+            *argument = call("list_argument", vec![take(argument)]);
+        }
+    }
+}
+
+/// The digits of a number that is a DOUBLE.
+fn double_digits(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Value(ValueWithSpan {
+            value: Value::Number(digits, _),
+            ..
+        }) if kalam_sql::decimals::literal(digits).is_none() => Some(digits),
+        _ => None,
+    }
+}
+
+/// NOW() is a TIMESTAMP here, but it means an instant: in a zone it is what clocks show there.
+fn now_as_datetime(time: &mut Expr) {
+    match time {
+        Expr::Nested(inner) => now_as_datetime(inner),
+        Expr::BinaryOp { left, right, .. } => [left, right]
+            .into_iter()
+            .for_each(|side| now_as_datetime(side)),
+        _ => match call_parts(time) {
+            Some((name, _)) if matches!(&*name, "now" | "current_timestamp" | "to_timestamp") => {
+                *time = Expr::Cast {
+                    kind: CastKind::Cast,
+                    expr: Box::new(take(time)),
+                    data_type: DataType::Datetime(None),
+                    array: false,
+                    format: None,
+                };
+            }
+            Some((name, args)) if matches!(&*name, "date_trunc" | "date_bin") => {
+                args.into_iter().for_each(now_as_datetime)
+            }
+            _ => {}
+        },
+    }
+}

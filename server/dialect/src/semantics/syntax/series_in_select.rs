@@ -1,0 +1,54 @@
+//! `generate_series` among the columns of a SELECT gives a row for each value, where DataFusion's gives one list.
+
+use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem};
+
+use super::expression_builders::{call, call_parts, take};
+
+/// Names, or parts of names, of the functions to which the series stays a list.
+const TAKE_LISTS: [&str; 9] = [
+    "array",
+    "list",
+    "unnest",
+    "cardinality",
+    "empty",
+    "flatten",
+    "distance",
+    "product",
+    "map",
+];
+
+pub(super) fn as_rows(select: &mut Select) {
+    for item in &mut select.projection {
+        if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
+            unnest_series(expr);
+        }
+    }
+}
+
+fn unnest_series(expr: &mut Expr) {
+    match expr {
+        Expr::Nested(inner)
+        | Expr::Cast { expr: inner, .. }
+        | Expr::UnaryOp { expr: inner, .. }
+        | Expr::Extract { expr: inner, .. }
+        | Expr::AtTimeZone {
+            timestamp: inner, ..
+        } => unnest_series(inner),
+        Expr::BinaryOp { left, right, .. }
+            if !matches!(**left, Expr::Array(_)) && !matches!(**right, Expr::Array(_)) =>
+        {
+            unnest_series(left);
+            unnest_series(right);
+        }
+        _ => match call_parts(expr) {
+            Some((name, args)) if name == "generate_series" && args.len() > 1 => {
+                let values = call("series_values", args.into_iter().map(take).collect());
+                *expr = call("unnest", vec![values]);
+            }
+            Some((name, args)) if !TAKE_LISTS.iter().any(|part| name.contains(part)) => {
+                args.into_iter().for_each(unnest_series)
+            }
+            _ => {}
+        },
+    }
+}

@@ -1,0 +1,122 @@
+//! `*`, written out where the planner would show something else: without `_seq`, and with each column of USING once.
+
+use datafusion::sql::sqlparser::ast::{
+    ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
+    WildcardAdditionalOptions,
+};
+use kalam_store::arrow_types::SEQ_COLUMN;
+
+use super::from_sources::{Part, Source, quoted};
+use super::using_columns::shown;
+use crate::common::identifiers::folded;
+use crate::error::Error;
+
+/// Writes out the wildcards of `select`. `has_outer` tells whether a joined column may be NULL where the other is not.
+pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) -> Result<(), Error> {
+    for item in std::mem::take(&mut select.projection) {
+        match item {
+            SelectItem::Wildcard(options) => match parts {
+                [Part::Source(source)] => {
+                    let options = excluding(options, &hidden(source));
+                    select.projection.push(SelectItem::Wildcard(options));
+                }
+                _ => match spelled(&options, parts) {
+                    Some(items) => select.projection.extend(items),
+                    None if has_outer || parts.iter().any(shows_seq) => {
+                        return Err(Error::Unsupported {
+                            what: "this wildcard over several tables".to_owned(),
+                            hint: Some("name the columns".to_owned()),
+                        });
+                    }
+                    None => select.projection.push(SelectItem::Wildcard(options)),
+                },
+            },
+            SelectItem::QualifiedWildcard(kind, options) => {
+                let options = if qualifies_seq(&kind, parts) {
+                    excluding(options, &[SEQ_COLUMN])
+                } else {
+                    options
+                };
+                let item = SelectItem::QualifiedWildcard(kind, options);
+                select.projection.push(item);
+            }
+            other => select.projection.push(other),
+        }
+    }
+    Ok(())
+}
+
+/// One item for each part, if all can be named.
+fn spelled(options: &WildcardAdditionalOptions, parts: &[Part]) -> Option<Vec<SelectItem>> {
+    let is_plain = options.opt_exclude.is_none()
+        && options.opt_except.is_none()
+        && options.opt_replace.is_none()
+        && options.opt_rename.is_none()
+        && options.opt_ilike.is_none();
+    if !is_plain {
+        return None;
+    }
+    let item = |part: &Part| match part {
+        Part::Merged(merged) if !merged.is_placed => None,
+        Part::Merged(merged) => Some(shown(*merged.value.clone()?, &merged.name)),
+        Part::Source(source) => {
+            let qualifier = source.qualifier.clone()?;
+            let kind = SelectItemQualifiedWildcardKind::ObjectName(qualifier);
+            let options = excluding(WildcardAdditionalOptions::default(), &hidden(source));
+            Some(SelectItem::QualifiedWildcard(kind, options))
+        }
+    };
+    parts.iter().map(item).collect()
+}
+
+/// Columns of `source` that `*` leaves out.
+fn hidden(source: &Source) -> Vec<&str> {
+    let merged = source.merged.iter().map(String::as_str);
+    merged.chain(source.has_seq.then_some(SEQ_COLUMN)).collect()
+}
+
+fn shows_seq(part: &Part) -> bool {
+    matches!(part, Part::Source(source) if source.has_seq)
+}
+
+fn excluding(
+    mut options: WildcardAdditionalOptions,
+    columns: &[&str],
+) -> WildcardAdditionalOptions {
+    if columns.is_empty() {
+        return options;
+    }
+    let mut names = match options.opt_exclude.take() {
+        None => Vec::new(),
+        Some(ExcludeSelectItem::Single(name)) => vec![name],
+        Some(ExcludeSelectItem::Multiple(names)) => names,
+    };
+    for column in columns {
+        if !names.iter().any(|name| parts_of(name) == [*column]) {
+            names.push(vec![quoted(column)].into());
+        }
+    }
+    options.opt_exclude = Some(ExcludeSelectItem::Multiple(names));
+    options
+}
+
+fn qualifies_seq(kind: &SelectItemQualifiedWildcardKind, parts: &[Part]) -> bool {
+    let SelectItemQualifiedWildcardKind::ObjectName(wanted) = kind else {
+        return false;
+    };
+    let wanted = parts_of(wanted);
+    parts.iter().any(|part| match part {
+        Part::Source(source) if source.has_seq => source
+            .qualifier
+            .as_ref()
+            .is_some_and(|qualifier| parts_of(qualifier).ends_with(&wanted)),
+        _ => false,
+    })
+}
+
+fn parts_of(name: &ObjectName) -> Vec<String> {
+    name.0
+        .iter()
+        .filter_map(|part| part.as_ident().map(folded))
+        .collect()
+}

@@ -1,0 +1,83 @@
+//! Functions after FROM. DataFusion's take constants only, and times only in nanoseconds.
+
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType as ArrowType, TimeUnit};
+use datafusion::catalog::view::ViewTable;
+use datafusion::catalog::{TableFunctionArgs, TableProvider};
+use datafusion::common::{DFSchema, Result, plan_datafusion_err};
+use datafusion::datasource::provider_as_source;
+use datafusion::execution::context::SessionState;
+use datafusion::logical_expr::simplify::SimplifyContext;
+use datafusion::logical_expr::{Expr, LogicalPlanBuilder, cast, col, lit};
+use datafusion::optimizer::simplify_expressions::ExprSimplifier;
+
+use super::checked_arithmetic::checked_expr;
+use super::functions::date_time::{INTERVAL, time_type};
+use super::functions::generate_series::SeriesValues;
+use super::functions::kernel::Kernel as _;
+use super::type_resolution::settle_constant;
+
+/// The only column of a series.
+const VALUE: &str = "value";
+
+/// The rows of a call.
+pub fn table_function(
+    name: &str,
+    args: Vec<Expr>,
+    state: &SessionState,
+) -> Result<Arc<dyn TableProvider>> {
+    let name = name.to_ascii_lowercase();
+    let function = state.table_functions().get(&name);
+    let function =
+        function.ok_or_else(|| plan_datafusion_err!("table function not found: `{name}`"))?;
+    let stream = |args: &[Expr]| {
+        function.create_table_provider_with_args(TableFunctionArgs::new(args, state))
+    };
+    let args = constants(args, state)?;
+    let (start, stop, step) = match &args[..] {
+        [
+            Expr::Literal(start, _),
+            Expr::Literal(stop, _),
+            Expr::Literal(step, _),
+        ] if [start, stop, step]
+            .iter()
+            .any(|value| value.data_type().is_temporal())
+            && ![start, stop, step]
+                .iter()
+                .any(|value| value.data_type().is_numeric()) =>
+        {
+            (start, stop, step)
+        }
+        _ => return stream(&args),
+    };
+    let nanos = ArrowType::Timestamp(TimeUnit::Nanosecond, None);
+    let rows = match (start.cast_to(&nanos), stop.cast_to(&nanos)) {
+        // Beyond the years that nanoseconds reach, the series is made at once and so has a greatest length.
+        (Err(_), _) | (_, Err(_)) if name == "generate_series" => {
+            let values = SeriesValues.call(args.clone()).alias(VALUE);
+            LogicalPlanBuilder::empty(true)
+                .project([values])?
+                .unnest_column(VALUE)?
+        }
+        (first, last) => {
+            let series = stream(&[lit(first?), lit(last?), lit(step.cast_to(&INTERVAL)?)])?;
+            let value = cast(col(VALUE), time_type(&start.data_type())).alias(VALUE);
+            LogicalPlanBuilder::scan(&name, provider_as_source(series), None)?.project([value])?
+        }
+    };
+    Ok(Arc::new(ViewTable::new(rows.build()?, None)))
+}
+
+fn constants(args: Vec<Expr>, state: &SessionState) -> Result<Vec<Expr>> {
+    let context = SimplifyContext::builder()
+        .with_config_options(Arc::clone(state.config_options()))
+        .with_query_execution_start_time(state.execution_props().query_execution_start_time);
+    let simplifier = ExprSimplifier::new(context.build());
+    let schema = DFSchema::empty();
+    let constant = |arg| {
+        let arg = simplifier.coerce(settle_constant(arg)?, &schema)?;
+        simplifier.simplify(checked_expr(arg, &schema)?)
+    };
+    args.into_iter().map(constant).collect()
+}

@@ -1,0 +1,190 @@
+//! Types of numbers and times as PostgreSQL has them, settled from the leaves of a plan upwards once its parameters are
+//! bound. DataFusion's own coercion follows and finds little left to do.
+//!
+//! It would make a decimal of a DOUBLE that meets one, a date of a number, nanoseconds of times that meet, and a date of a
+//! date plus three hours. The rules here are those of `kalam_sql` for expressions without the planner.
+
+mod common_types;
+mod expressions;
+mod function_calls;
+mod operand;
+mod union_and_values;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Column, DFSchema, DFSchemaRef, JoinType, Result};
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan};
+
+use crate::common::preserve_column_names::rewrite_expressions;
+use common_types::{Meeting, meet};
+use expressions::{Scope, is_condition};
+use operand::{Operand, Origin};
+
+/// Who gets the rows of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Receiver {
+    /// Gets decimals that come from literals and integers alone as DOUBLE, which is a number in JSON.
+    Client,
+    /// INSERT or UPDATE, which get every digit.
+    Statement,
+}
+
+pub fn settle_types(plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan> {
+    let settled = Walk::default().node(plan)?;
+    Ok(match receiver {
+        Receiver::Client => union_and_values::literals_as_doubles(settled)?.plan,
+        Receiver::Statement => settled.plan,
+    })
+}
+
+/// An expression outside of a plan.
+pub(super) fn settle_constant(expr: Expr) -> Result<Expr> {
+    Ok(Scope::new(DFSchema::empty(), &[]).settle(expr)?.0)
+}
+
+/// A plan whose types are settled.
+struct Settled {
+    plan: LogicalPlan,
+    /// One for each column.
+    origins: Vec<Origin>,
+}
+
+/// The columns of an input.
+struct Input {
+    schema: DFSchemaRef,
+    origins: Vec<Origin>,
+}
+
+#[derive(Default)]
+struct Walk {
+    /// What a column can mean: the inputs of the current node last, those of the queries around it before.
+    inputs: Vec<Input>,
+}
+
+impl Walk {
+    fn node(&mut self, plan: LogicalPlan) -> Result<Settled> {
+        match plan {
+            LogicalPlan::Union(union) => self.union(union),
+            LogicalPlan::Values(values) => self.values(values),
+            LogicalPlan::RecursiveQuery(query) => self.recursion(query),
+            other => {
+                let outer = self.inputs.len();
+                let settled = self.plain_node(other, outer);
+                self.inputs.truncate(outer);
+                settled
+            }
+        }
+    }
+
+    /// `outer` inputs belong to the nodes around this one.
+    fn plain_node(&mut self, plan: LogicalPlan, outer: usize) -> Result<Settled> {
+        let plan = plan.map_children(|child| {
+            let Settled { plan, origins } = self.node(child)?;
+            self.inputs.push(Input {
+                schema: Arc::clone(plan.schema()),
+                origins,
+            });
+            Ok(Transformed::yes(plan))
+        })?;
+        let (plan, scope) = self.scope_of(plan.data)?;
+        let mut computed = HashMap::new();
+        let mut plan = rewrite_expressions(plan, |expr| {
+            let name = (!is_condition(&expr)).then(|| expr.qualified_name());
+            let (expr, typed) = scope.settle(expr)?;
+            computed.extend(name.map(|(table, name)| (Column::new(table, name), typed.origin)));
+            Ok(Transformed::yes(expr))
+        })?
+        .data;
+        match &mut plan {
+            LogicalPlan::Join(join) => self.join_keys(join, outer)?,
+            LogicalPlan::Subquery(subquery) => {
+                subquery.outer_ref_columns.iter_mut().for_each(|column| {
+                    Scope::new(DFSchema::empty(), &self.inputs[..outer]).update_outer(column);
+                })
+            }
+            _ => {}
+        }
+        let plan = plan.recompute_schema()?;
+        let origins = origins_of(&plan, &self.inputs[outer..], &computed);
+        Ok(Settled { plan, origins })
+    }
+
+    /// The node with its subqueries settled, and what its expressions can name.
+    fn scope_of(&mut self, plan: LogicalPlan) -> Result<(LogicalPlan, Scope<'_>)> {
+        let mut subqueries = Vec::new();
+        let plan = plan.map_subqueries(|subquery| {
+            let Settled { plan, origins } = self.node(subquery)?;
+            if let (LogicalPlan::Subquery(subquery), Some(origin)) = (&plan, origins.first()) {
+                subqueries.push((Arc::clone(&subquery.subquery), *origin));
+            }
+            Ok(Transformed::yes(plan))
+        })?;
+        let schema = merge_schema(&plan.data.inputs());
+        Ok((
+            plan.data,
+            Scope {
+                schema,
+                inputs: &self.inputs,
+                subqueries,
+            },
+        ))
+    }
+
+    /// The columns of USING, INTERSECT and EXCEPT, which may have the same names on both sides.
+    fn join_keys(&self, join: &mut Join, outer: usize) -> Result<()> {
+        let scopes = [outer, outer + 1].map(|at| {
+            Scope::new(
+                DFSchema::clone(&self.inputs[at].schema),
+                &self.inputs[..=at],
+            )
+        });
+        for (left, right) in &mut join.on {
+            let mut types = [
+                scopes[0].describe(left, &[]),
+                scopes[1].describe(right, &[]),
+            ];
+            meet(
+                &mut Operand::all([left, right], &mut types),
+                Meeting::Comparison,
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// A column is one that the node has `computed`, or the one in the same place of its inputs.
+fn origins_of(
+    plan: &LogicalPlan,
+    inputs: &[Input],
+    computed: &HashMap<Column, Origin>,
+) -> Vec<Origin> {
+    let passed = match plan {
+        LogicalPlan::Unnest(unnest) => {
+            return unnest
+                .dependency_indices
+                .iter()
+                .map(|at| inputs[0].origins[*at])
+                .collect();
+        }
+        LogicalPlan::Projection(_)
+        | LogicalPlan::Aggregate(_)
+        | LogicalPlan::Distinct(Distinct::On(_)) => &[],
+        LogicalPlan::Join(Join {
+            join_type: JoinType::RightSemi | JoinType::RightAnti,
+            ..
+        }) => &inputs[1..],
+        _ => inputs,
+    };
+    let mut passed = passed.iter().flat_map(|input| &input.origins);
+    let origin = |column| {
+        passed
+            .next()
+            .or_else(|| computed.get(&Column::from(column)))
+            .copied()
+            .unwrap_or_default()
+    };
+    plan.schema().iter().map(origin).collect()
+}

@@ -1,0 +1,196 @@
+//! The type in which operands meet.
+
+use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType as ArrowType, TimeUnit};
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
+use kalam_link_core::{DataType, Decimal, Value};
+use kalam_sql::BesideDecimal;
+use kalam_sql::decimals::Digits;
+
+use super::operand::Operand;
+use crate::common::scalar_values::{column, decimal_scalar};
+use crate::common::wire_types::wire_type_of;
+use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, time_type};
+use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
+use crate::semantics::functions::kernel::{Kernel as _, own_error};
+
+/// Why operands meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Meeting {
+    Comparison,
+    /// `+`, `-` and `*`.
+    Arithmetic,
+    /// `/` and `%`.
+    Division,
+    /// `coalesce` and its like, and VALUES: text is read as what the others are.
+    Choice,
+    /// CASE and UNION: beside text, numbers become text.
+    Branches,
+}
+
+pub(super) fn meet(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()> {
+    if operands.iter().any(Operand::is_decimal) {
+        constants_by_digits(operands, meeting)?;
+        meet_numbers(operands, meeting);
+    }
+    if any(operands, ArrowType::is_temporal) {
+        if meeting == Meeting::Comparison {
+            refuse_time_with_number(operands)?;
+        }
+        meet_times(operands, meeting);
+    }
+    // Until DataFusion has done this, it takes the type of the first branch for that of all.
+    if meeting == Meeting::Branches && !any(operands, ArrowType::is_nested) {
+        let mut types = operands.iter().map(Operand::data_type);
+        if let Some(common) = types.try_fold(ArrowType::Null, |common, own| {
+            type_union_coercion(&common, own)
+        }) {
+            cast_each(operands, |own| !own.is_null(), &common);
+        }
+    }
+    Ok(())
+}
+
+fn any(operands: &[Operand<'_>], is_such: impl Fn(&ArrowType) -> bool) -> bool {
+    operands.iter().map(Operand::data_type).any(is_such)
+}
+
+pub(super) fn cast_each(
+    operands: &mut [Operand<'_>],
+    is_such: impl Fn(&ArrowType) -> bool,
+    target: &ArrowType,
+) {
+    for operand in operands
+        .iter_mut()
+        .filter(|operand| is_such(operand.data_type()))
+    {
+        operand.cast(target);
+    }
+}
+
+/// Text, parameters and numbers with an exponent mean the decimal that they show.
+fn constants_by_digits(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()> {
+    let is_declared = operands.iter().any(Operand::is_declared_decimal);
+    for operand in operands {
+        let number = match operand.expr.as_literal() {
+            Some(ScalarValue::Float64(Some(float)))
+                if is_declared && meeting != Meeting::Division =>
+            {
+                match kalam_sql::beside_decimal(*float) {
+                    BesideDecimal::Exact(number, _) => Some(number),
+                    BesideDecimal::Rounded if meeting == Meeting::Comparison => {
+                        return Err(own_error(kalam_sql::Error::Invalid {
+                            message: format!(
+                                "the number {float} has more than 15 digits beside a DECIMAL"
+                            ),
+                            hint: Some("write it as text: '12345678901234567.89'"),
+                        }));
+                    }
+                    BesideDecimal::Rounded | BesideDecimal::Float => None,
+                }
+            }
+            _ if meeting == Meeting::Branches => None,
+            _ => operand.text().and_then(|text| text.trim().parse().ok()),
+        };
+        if let Some(number) = number {
+            operand.replace(decimal_scalar(number));
+        }
+    }
+    Ok(())
+}
+
+/// One of the operands is a decimal.
+fn meet_numbers(operands: &mut [Operand<'_>], meeting: Meeting) {
+    // In the type of `0.5`, text would be rounded to one digit.
+    let reads_text = matches!(meeting, Meeting::Comparison | Meeting::Choice);
+    let is_inexact = |own: &ArrowType| own.is_floating() || (reads_text && own.is_string());
+    if any(operands, is_inexact) {
+        return cast_each(
+            operands,
+            |own| own.is_numeric() || is_inexact(own),
+            &ArrowType::Float64,
+        );
+    }
+    let digits = || {
+        operands
+            .iter()
+            .filter_map(|operand| digits_of(operand.data_type()))
+    };
+    let common = match meeting {
+        Meeting::Arithmetic | Meeting::Division => None,
+        Meeting::Choice | Meeting::Branches => digits().reduce(Digits::common).map(decimal_type),
+        Meeting::Comparison => {
+            let (whole, scale) = digits().fold((0, 0), |(whole, scale), own| {
+                (own.whole().max(whole), own.scale.max(scale))
+            });
+            (whole + scale > Decimal::PRECISION_MAX)
+                .then_some(ArrowType::Decimal256(DECIMAL256_MAX_PRECISION, scale as i8))
+        }
+    };
+    if let Some(common) = common {
+        cast_each(operands, |own| digits_of(own).is_some(), &common);
+    }
+}
+
+fn refuse_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
+    let is_time = |own: &&ArrowType| own.is_temporal() && !is_length(own);
+    match operands.iter().map(Operand::data_type).find(is_time) {
+        Some(time) if any(operands, ArrowType::is_numeric) => {
+            Err(own_error(kalam_sql::Error::Invalid {
+                message: format!("a {} cannot be compared with a number", wire_type_of(time)),
+                hint: Some("write dates and times in quotes: '2026-01-31'"),
+            }))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// An interval, or a difference of two times.
+const fn is_length(data_type: &ArrowType) -> bool {
+    matches!(data_type, ArrowType::Interval(_) | ArrowType::Duration(_))
+}
+
+fn meet_times(operands: &mut [Operand<'_>], meeting: Meeting) {
+    let is_date = |own: &ArrowType| *own == ArrowType::Date32;
+    if any(operands, is_length) {
+        if meeting == Meeting::Arithmetic {
+            cast_each(operands, is_date, &TIMESTAMP);
+        }
+        if any(operands, |own| matches!(own, ArrowType::Interval(_))) {
+            operands.iter_mut().for_each(as_interval);
+        }
+        return;
+    }
+    let mut types = operands.iter().map(Operand::data_type);
+    let Some(target) = types
+        .find(|own| matches!(own, ArrowType::Timestamp(..)))
+        .map(time_type)
+    else {
+        return;
+    };
+    for operand in operands {
+        match (operand.text(), operand.data_type()) {
+            (_, ArrowType::Timestamp(TimeUnit::Microsecond, _)) => {}
+            // Other forms than ours, nanoseconds among them, are left to DataFusion.
+            (Some(text), _) => {
+                if let Ok(Value::DateTime(micros)) =
+                    kalam_sql::coerce(Value::Text(text.to_owned()), &column(DataType::DateTime))
+                {
+                    operand.replace(ScalarValue::TimestampMicrosecond(Some(micros), None));
+                    operand.cast(&target);
+                }
+            }
+            (_, ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Utf8) => {
+                operand.cast(&target)
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Makes an interval of a difference of two times. Arrow's cast fails for more than 292 years.
+pub(super) fn as_interval(operand: &mut Operand<'_>) {
+    if matches!(operand.data_type(), ArrowType::Duration(_)) {
+        operand.wrap(INTERVAL, |difference| ToInterval.call(vec![difference]));
+    }
+}

@@ -1,0 +1,270 @@
+//! Settles one expression, its parts first.
+
+use std::iter::once;
+use std::mem::take;
+use std::sync::Arc;
+
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Column, DFSchema, Result};
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
+use datafusion::logical_expr::{
+    Case, Cast, Expr, ExprSchemable as _, LogicalPlan, Operator, Subquery, TryCast, binary_expr,
+};
+use kalam_sql::decimals::{Arithmetic, fits_double};
+
+use super::common_types::{Meeting, meet};
+use super::operand::{Operand, Origin, Typed, decimal_literal};
+use super::union_and_values::Columns;
+use super::{Input, Settled, function_calls};
+use crate::common::plan_inspection::compares;
+use crate::semantics::functions::decimal_arithmetic::{DecimalOperator, decimal_type, digits_of};
+use crate::semantics::functions::kernel::Kernel as _;
+use crate::semantics::json_concat::json_concat;
+
+const ARITHMETIC: [(Operator, Arithmetic); 5] = [
+    (Operator::Plus, Arithmetic::Add),
+    (Operator::Minus, Arithmetic::Subtract),
+    (Operator::Multiply, Arithmetic::Multiply),
+    (Operator::Divide, Arithmetic::Divide),
+    (Operator::Modulo, Arithmetic::Remainder),
+];
+
+/// What the expressions of one node can name.
+pub(super) struct Scope<'a> {
+    /// The columns of the node's own inputs.
+    pub schema: DFSchema,
+    /// Those inputs, after the ones of the queries around it.
+    pub inputs: &'a [Input],
+    /// The node's subqueries, each with the origin of its value.
+    pub subqueries: Vec<(Arc<LogicalPlan>, Origin)>,
+}
+
+impl<'a> Scope<'a> {
+    pub const fn new(schema: DFSchema, inputs: &'a [Input]) -> Self {
+        Self {
+            schema,
+            inputs,
+            subqueries: Vec::new(),
+        }
+    }
+
+    pub fn settle(&self, expr: Expr) -> Result<(Expr, Typed)> {
+        let mut parts = Vec::new();
+        let settled = as_operator(expr).map_children(|part| {
+            let (part, typed) = self.settle(part)?;
+            parts.push(typed);
+            Ok(Transformed::yes(part))
+        })?;
+        let mut expr = settled.data;
+        if let Some(other) = self.settle_root(&mut expr, &mut parts)? {
+            expr = other;
+        }
+        let typed = self.describe(&expr, &parts);
+        Ok((expr, typed))
+    }
+
+    /// Gives what takes the place of `expr`, if anything does. Leaves those of its `parts` that its value is made of.
+    fn settle_root(&self, expr: &mut Expr, parts: &mut Vec<Typed>) -> Result<Option<Expr>> {
+        match expr {
+            Expr::BinaryExpr(binary) => {
+                if let Some(call) = json_concat(binary, &self.schema) {
+                    return Ok(Some(call));
+                }
+                return operator(
+                    binary.op,
+                    &mut Operand::all([&mut *binary.left, &mut *binary.right], parts),
+                );
+            }
+            Expr::InList(test) => {
+                let operands = once(&mut *test.expr).chain(&mut test.list);
+                meet(&mut Operand::all(operands, parts), Meeting::Comparison)?;
+            }
+            Expr::Between(test) => {
+                let operands = [&mut *test.expr, &mut *test.low, &mut *test.high];
+                meet(&mut Operand::all(operands, parts), Meeting::Comparison)?;
+            }
+            Expr::InSubquery(InSubquery { expr, subquery, .. })
+            | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
+                self.compare_with_rows(
+                    Operand {
+                        expr,
+                        typed: &mut parts[0],
+                    },
+                    subquery,
+                )?;
+            }
+            Expr::Case(case) => *parts = branches(case, parts)?,
+            Expr::ScalarFunction(call) => {
+                return function_calls::scalar(
+                    &call.func,
+                    &mut Operand::all(&mut call.args, parts),
+                );
+            }
+            Expr::AggregateFunction(call) => {
+                parts.truncate(call.params.args.len());
+                function_calls::aggregate(
+                    call.func.name(),
+                    &mut Operand::all(&mut call.params.args, parts),
+                );
+            }
+            Expr::WindowFunction(call) => {
+                parts.truncate(call.params.args.len());
+                function_calls::window(call, parts)?;
+            }
+            Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
+                function_calls::cast_input(
+                    Operand {
+                        expr,
+                        typed: &mut parts[0],
+                    },
+                    field.data_type(),
+                );
+            }
+            Expr::OuterReferenceColumn(..) => self.update_outer(expr),
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// The type of a settled expression whose value is made of `parts`.
+    pub fn describe(&self, expr: &Expr, parts: &[Typed]) -> Typed {
+        if is_condition(expr) {
+            return Typed::new(ArrowType::Boolean, Origin::Plain);
+        }
+        // `None` where the type is declared.
+        let made_of = match expr {
+            Expr::Column(column) | Expr::OuterReferenceColumn(_, column) => {
+                self.find(column).map(|(input, at)| input.origins[at])
+            }
+            Expr::Literal(value, _) if value.data_type().is_floating() => None,
+            Expr::Literal(..) => decimal_literal(expr)
+                .is_none_or(fits_double)
+                .then_some(Origin::Literal),
+            Expr::Cast(_) | Expr::TryCast(_) if !is_implicit_cast(expr) => None,
+            Expr::ScalarSubquery(subquery) => Some(self.origin_of(subquery)),
+            Expr::ScalarFunction(call) if call.name() == "date_part" => Some(Origin::Extracted),
+            Expr::AggregateFunction(call) if call.func.name() == "count" => None,
+            Expr::WindowFunction(call) if call.fun.name() == "count" => None,
+            _ => parts.iter().map(|part| part.origin).max(),
+        };
+        Typed::new(
+            expr.get_type(&self.schema).unwrap_or(ArrowType::Null),
+            made_of.unwrap_or_default(),
+        )
+    }
+
+    /// Gives a column of an outer query the type that it has there.
+    pub fn update_outer(&self, expr: &mut Expr) {
+        if let Expr::OuterReferenceColumn(field, column) = expr
+            && let Some((input, at)) = self.find(column)
+        {
+            Arc::make_mut(field).set_data_type(input.schema.field(at).data_type().clone());
+        }
+    }
+
+    fn find(&self, column: &Column) -> Option<(&Input, usize)> {
+        self.inputs
+            .iter()
+            .rev()
+            .find_map(|input| Some((input, input.schema.maybe_index_of_column(column)?)))
+    }
+
+    fn origin_of(&self, subquery: &Subquery) -> Origin {
+        let known = self
+            .subqueries
+            .iter()
+            .find(|(plan, _)| Arc::ptr_eq(plan, &subquery.subquery));
+        known.map(|(_, origin)| *origin).unwrap_or_default()
+    }
+
+    fn compare_with_rows(&self, value: Operand<'_>, subquery: &mut Subquery) -> Result<()> {
+        let plan = LogicalPlan::clone(&subquery.subquery);
+        let origins = vec![self.origin_of(subquery); plan.schema().fields().len()];
+        let mut rows = Columns::of(Settled { plan, origins });
+        meet(&mut [value, rows.operand(0)], Meeting::Comparison)?;
+        subquery.subquery = Arc::new(rows.finish()?.plan);
+        Ok(())
+    }
+}
+
+/// Asking DataFusion for the type of a condition would walk through all of it again.
+pub(super) fn is_condition(expr: &Expr) -> bool {
+    match expr {
+        Expr::BinaryExpr(binary) => binary.op.is_logic_operator() || compares(binary.op),
+        other => matches!(other, Expr::InList(_)),
+    }
+}
+
+/// A cast to a column type that somebody wrote names that type in its metadata.
+pub(super) fn is_implicit_cast(expr: &Expr) -> bool {
+    matches!(expr, Expr::Cast(cast) if cast.field.metadata().is_empty())
+}
+
+/// An operator of decimals that was planned before the types of its operands were certain, as it was written.
+fn as_operator(mut expr: Expr) -> Expr {
+    if let Expr::ScalarFunction(call) = &mut expr
+        && let Some(DecimalOperator(planned)) = DecimalOperator::of(&call.func)
+        && let Some((operator, _)) = ARITHMETIC.iter().find(|(_, own)| own == planned)
+    {
+        return binary_expr(take(&mut call.args[0]), *operator, take(&mut call.args[1]));
+    }
+    expr
+}
+
+fn operator(operator: Operator, sides: &mut [Operand<'_>]) -> Result<Option<Expr>> {
+    if let Some((_, own)) = ARITHMETIC.iter().find(|(written, _)| *written == operator) {
+        return arithmetic(*own, sides);
+    }
+    match operator {
+        Operator::StringConcat => function_calls::join_as_text(sides),
+        Operator::RegexMatch
+        | Operator::RegexIMatch
+        | Operator::RegexNotMatch
+        | Operator::RegexNotIMatch => {
+            function_calls::match_line_ends(&mut sides[1]);
+        }
+        _ if compares(operator) => meet(sides, Meeting::Comparison)?,
+        _ => {}
+    }
+    Ok(None)
+}
+
+fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<Expr>> {
+    for side in sides.iter_mut() {
+        if operator == Arithmetic::Divide
+            && side.typed.origin == Origin::Extracted
+            && let Some(digits) = digits_of(side.data_type())
+        {
+            side.cast(&decimal_type(digits));
+        }
+    }
+    let divides = matches!(operator, Arithmetic::Divide | Arithmetic::Remainder);
+    meet(
+        sides,
+        if divides {
+            Meeting::Division
+        } else {
+            Meeting::Arithmetic
+        },
+    )?;
+    let is_exact =
+        |side: &Operand<'_>| digits_of(side.data_type()).is_some() || side.data_type().is_null();
+    let of_decimals = sides.iter().any(Operand::is_decimal) && sides.iter().all(is_exact);
+    Ok(of_decimals.then(|| function_calls::call(DecimalOperator(operator), sides)))
+}
+
+/// Settles CASE, and gives the types of its results.
+fn branches(case: &mut Case, parts: &mut [Typed]) -> Result<Vec<Typed>> {
+    let mut parts = parts.iter_mut();
+    let mut compared = Operand::all(case.expr.as_deref_mut(), &mut parts);
+    let mut results = Vec::new();
+    for (when, then) in &mut case.when_then_expr {
+        compared.extend(Operand::all([&mut **when], &mut parts));
+        results.extend(Operand::all([&mut **then], &mut parts));
+    }
+    results.extend(Operand::all(case.else_expr.as_deref_mut(), parts));
+    meet(&mut compared, Meeting::Comparison)?;
+    meet(&mut results, Meeting::Branches)?;
+    Ok(results.iter().map(|result| result.typed.clone()).collect())
+}

@@ -1,0 +1,258 @@
+//! Arguments of functions, and the calls in which one of KalamDB's takes the place of DataFusion's.
+
+use std::mem::take;
+
+use arrow::compute::kernels::cast_utils::IntervalUnit;
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::functions::math::expr_fn::round;
+use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
+use datafusion::logical_expr::{
+    Expr, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, cast, lit,
+};
+use kalam_link_core::Decimal;
+use kalam_sql::decimals::{Arithmetic, Digits};
+
+use super::common_types::{Meeting, as_interval, cast_each, meet};
+use super::operand::{Operand, Origin, Typed};
+use crate::common::scalar_values::decimal_scalar;
+use crate::semantics::functions::date_time::{DateBin, DateTrunc, MicrosOfMinute, TIMESTAMP};
+use crate::semantics::functions::decimal_arithmetic::{
+    DecimalOperator, WholeNumber, decimal_type, digits_of,
+};
+use crate::semantics::functions::floats::RoundToEven;
+use crate::semantics::functions::generate_series::SeriesValues;
+use crate::semantics::functions::kernel::Kernel;
+use crate::semantics::functions::strings::{TimestampInText, Upper};
+use crate::semantics::uuid_embedding_literals::CHOOSE;
+use crate::workarounds::lead_lag_ignore_nulls::over_whole_partitions;
+
+/// Gives what takes the place of the call, if anything does.
+pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<Option<Expr>> {
+    let has_date = |time: &Operand<'_>| {
+        matches!(
+            time.data_type(),
+            ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Utf8
+        )
+    };
+    // A parameter is rounded by the digits that it was sent with.
+    if let ("round" | "trunc", [number, ..]) = (function.name(), &mut *args)
+        && let Some(ScalarValue::Float64(Some(float))) = number.expr.as_literal()
+        && let Ok(exact) = Decimal::from_double(*float)
+    {
+        number.replace(decimal_scalar(exact));
+    }
+    Ok(match (function.name(), &mut *args) {
+        ("float8", [number]) => number
+            .text()
+            .and_then(|digits| digits.parse::<f64>().ok())
+            .map(lit),
+        ("list_argument", [argument]) => Some(take(argument.expr)),
+        ("vector_argument", [list]) if list.data_type().is_list() => Some(take(list.expr)),
+        ("round", [number])
+            if number.data_type().is_floating() && number.typed.origin == Origin::Declared =>
+        {
+            Some(call(RoundToEven, args))
+        }
+        ("to_timestamp", [seconds]) if seconds.data_type().is_numeric() => {
+            Some(since_1970(seconds))
+        }
+        ("ceil", [number]) if number.is_decimal() => Some(call(WholeNumber::Ceil, args)),
+        ("floor", [number]) if number.is_decimal() => Some(call(WholeNumber::Floor, args)),
+        ("trunc", [number, ..]) if number.is_decimal() => truncated(function, args),
+        ("upper", [text]) if text.data_type().is_string() => Some(call(Upper, args)),
+        ("date_trunc", [_, time]) if has_date(time) => Some(call(DateTrunc, args)),
+        ("date_bin", [_, time] | [_, time, _]) if has_date(time) => Some(call(DateBin, args)),
+        ("date_part", [part, time]) => extracted(function, part, time),
+        ("generate_series", [start, _, _])
+            if matches!(start.data_type(), ArrowType::Timestamp(..)) =>
+        {
+            Some(call(SeriesValues, args))
+        }
+        (name, _) => {
+            scalar_arguments(name, args)?;
+            None
+        }
+    })
+}
+
+fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
+    let is_declared = args.iter().any(Operand::is_declared_decimal);
+    match (name, &mut *args) {
+        ("abs" | "round" | "to_char" | "arrow_cast" | "arrow_typeof", _) => {}
+        ("concat" | "concat_ws", _) => join_as_text(args),
+        ("nvl2", [_, results @ ..]) => meet(results, Meeting::Choice)?,
+        ("nvl", both) if both.iter().any(|arg| arg.data_type().is_string()) => {}
+        ("make_array", _) if is_declared => meet(args, Meeting::Choice)?,
+        _ if CHOOSE.contains(&name) => meet(args, Meeting::Choice)?,
+        ("regexp_replace", [_, pattern, _, options @ ..])
+        | (
+            "regexp_like" | "regexp_match" | "regexp_count" | "regexp_instr",
+            [_, pattern, options @ ..],
+        ) => {
+            if !options
+                .iter()
+                .any(|flags| flags.text().is_some_and(|flags| flags.contains('m')))
+            {
+                match_line_ends(pattern);
+            }
+        }
+        _ => inexact_arguments(args),
+    }
+    Ok(())
+}
+
+pub(super) fn aggregate(name: &str, args: &mut [Operand<'_>]) {
+    // What DataFusion adds to the scale of an average.
+    const ADDED_DIGITS: u8 = 4;
+    match (name, &mut *args) {
+        ("avg", [number]) => {
+            if let Some(own) = digits_of(number.data_type()).filter(|_| number.is_decimal()) {
+                let quotient = own.result(Arithmetic::Divide, Digits::of(1.into()));
+                let scale = own.scale.max(quotient.scale - ADDED_DIGITS);
+                let precision = (own.whole() + scale).min(Decimal::PRECISION_MAX);
+                number.cast(&decimal_type(Digits { precision, scale }));
+            }
+        }
+        (
+            "sum" | "min" | "max" | "count" | "grouping" | "any_value" | "first_value"
+            | "last_value" | "nth_value",
+            _,
+        ) => {}
+        _ => inexact_arguments(args),
+    }
+}
+
+pub(super) fn window(call: &mut WindowFunction, types: &mut [Typed]) -> Result<()> {
+    let mut args = Operand::all(&mut call.params.args, types);
+    match &mut call.fun {
+        WindowFunctionDefinition::WindowUDF(function)
+            if matches!(function.name(), "lead" | "lag") =>
+        {
+            if call.params.null_treatment == Some(NullTreatment::IgnoreNulls) {
+                *function = over_whole_partitions(function);
+            }
+            // The value and its default, without the offset between them.
+            let mut results: Vec<_> = args.into_iter().step_by(2).collect();
+            meet(&mut results, Meeting::Choice)?;
+        }
+        other => aggregate(other.name(), &mut args),
+    }
+    Ok(())
+}
+
+/// The input of a cast that somebody wrote.
+pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
+    match input.typed.origin {
+        Origin::Plain if input.data_type().is_floating() && target.is_integer() => {
+            input.wrap(input.data_type().clone(), |number| round(vec![number]));
+        }
+        Origin::Literal if *target == ArrowType::Boolean => input.cast(&ArrowType::Float64),
+        _ => {}
+    }
+}
+
+/// `to_timestamp(seconds)` in microseconds.
+fn since_1970(seconds: &mut Operand<'_>) -> Expr {
+    let micros = if seconds.data_type().is_floating() {
+        cast(take(seconds.expr), ArrowType::Float64) * lit(1e6)
+    } else {
+        DecimalOperator(Arithmetic::Multiply).call(vec![take(seconds.expr), lit(1_000_000)])
+    };
+    cast(cast(micros, ArrowType::Int64), TIMESTAMP)
+}
+
+/// Takes the operands out of their expression.
+pub(super) fn call(function: impl Kernel, args: &mut [Operand<'_>]) -> Expr {
+    function.call(taken(args))
+}
+
+fn taken(args: &mut [Operand<'_>]) -> Vec<Expr> {
+    args.iter_mut().map(|arg| take(arg.expr)).collect()
+}
+
+/// Most functions would keep the few digits of `0.5` for their result. Beside a list, a number is what its items are.
+fn inexact_arguments(args: &mut [Operand<'_>]) {
+    let items = args.iter().find_map(|arg| match arg.data_type() {
+        ArrowType::List(item) | ArrowType::FixedSizeList(item, _) => Some(item.data_type()),
+        _ => None,
+    });
+    match items {
+        Some(items) if items.is_decimal() => {
+            let digits = args
+                .iter()
+                .filter(|arg| arg.is_decimal())
+                .map(Operand::data_type)
+                .chain([items]);
+            if let Some(common) = digits.filter_map(digits_of).reduce(Digits::common) {
+                cast_each(args, ArrowType::is_decimal, &decimal_type(common));
+            }
+        }
+        Some(items) if items.is_floating() => {
+            cast_each(args, ArrowType::is_decimal, &ArrowType::Float64)
+        }
+        _ => {
+            for arg in args
+                .iter_mut()
+                .filter(|arg| arg.typed.origin == Origin::Literal)
+            {
+                arg.cast(&ArrowType::Float64);
+            }
+        }
+    }
+}
+
+/// `trunc` of a decimal without the zeros that take the place of what it cuts off.
+fn truncated(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Option<Expr> {
+    let own = digits_of(args[0].data_type())?;
+    let scale = match args.get(1).map(|places| places.expr.as_literal()) {
+        None => 0,
+        Some(Some(ScalarValue::Int64(Some(places)))) => (*places).clamp(0, own.scale.into()) as u8,
+        Some(_) => return None,
+    };
+    let precision = (own.whole() + scale).max(1);
+    Some(cast(
+        function.call(taken(args)),
+        decimal_type(Digits { precision, scale }),
+    ))
+}
+
+/// Seconds have their fraction, and the hours of a difference are those beyond its days.
+fn extracted(function: &ScalarUDF, part: &mut Operand<'_>, time: &mut Operand<'_>) -> Option<Expr> {
+    as_interval(time);
+    let scale = match part.text()?.trim_matches(['\'', '"']).parse().ok()? {
+        IntervalUnit::Second => 6,
+        IntervalUnit::Millisecond => 3,
+        IntervalUnit::Microsecond => 0,
+        _ => return None,
+    };
+    let micros = match time.data_type() {
+        ArrowType::Interval(_) => MicrosOfMinute.call(vec![take(time.expr)]),
+        _ => function.call(vec![lit("microsecond"), take(time.expr)]),
+    };
+    if scale == 0 {
+        return Some(micros);
+    }
+    part.replace(ScalarValue::Decimal128(Some(1), 6, scale));
+    Some(DecimalOperator(Arithmetic::Multiply).call(vec![micros, take(part.expr)]))
+}
+
+pub(super) fn join_as_text(parts: &mut [Operand<'_>]) {
+    for part in parts
+        .iter_mut()
+        .filter(|part| matches!(part.data_type(), ArrowType::Timestamp(_, None)))
+    {
+        part.wrap(ArrowType::Utf8, |time| TimestampInText.call(vec![time]));
+    }
+}
+
+/// Lets `.` of a regular expression match the end of a line too, as in PostgreSQL.
+pub(super) fn match_line_ends(pattern: &mut Operand<'_>) {
+    if *pattern.data_type() == ArrowType::Utf8
+        && pattern.text().is_none_or(|text| text.contains('.'))
+    {
+        pattern.wrap(ArrowType::Utf8, |pattern| {
+            binary_expr(lit("(?s)"), Operator::StringConcat, pattern)
+        });
+    }
+}

@@ -1,0 +1,256 @@
+//! Columns that get their values from several places: UNION, VALUES and recursive queries.
+
+use std::mem::take;
+use std::sync::Arc;
+
+use arrow::datatypes::DataType as ArrowType;
+use datafusion::catalog::cte_worktable::CteWorkTable;
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{DFSchema, DFSchemaRef, Result};
+use datafusion::datasource::{provider_as_source, source_as_provider};
+use datafusion::logical_expr::logical_plan::RecursiveQuery;
+use datafusion::logical_expr::type_coercion::binary::type_union_resolution;
+use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection, Union, Values};
+
+use super::common_types::{Meeting, cast_each, meet};
+use super::expressions::is_implicit_cast;
+use super::operand::{Operand, Origin, Typed};
+use super::{Settled, Walk};
+use crate::common::preserve_column_names::rewrite_expressions;
+use crate::semantics::functions::floats::without_decimals;
+
+/// The result columns of a plan, while they are given other types.
+pub(super) struct Columns {
+    plan: LogicalPlan,
+    /// Over the input of the plan if that is a projection, else over the plan.
+    exprs: Vec<Expr>,
+    types: Vec<Typed>,
+}
+
+impl Columns {
+    pub fn of(Settled { plan, origins }: Settled) -> Self {
+        let exprs = match &plan {
+            LogicalPlan::Projection(projection) => {
+                projection.expr.iter().cloned().map(Expr::unalias).collect()
+            }
+            other => other
+                .schema()
+                .columns()
+                .into_iter()
+                .map(Expr::Column)
+                .collect(),
+        };
+        let fields = plan.schema().fields().iter().zip(origins);
+        let types = fields
+            .map(|(field, origin)| Typed::new(field.data_type().clone(), origin))
+            .collect();
+        Self { plan, exprs, types }
+    }
+
+    pub fn operand(&mut self, at: usize) -> Operand<'_> {
+        Operand {
+            expr: &mut self.exprs[at],
+            typed: &mut self.types[at],
+        }
+    }
+
+    pub fn finish(self) -> Result<Settled> {
+        let Self { plan, exprs, types } = self;
+        let origins = origins(&types);
+        let schema = Arc::clone(plan.schema());
+        if schema
+            .fields()
+            .iter()
+            .zip(&types)
+            .all(|(field, typed)| *field.data_type() == typed.data_type)
+        {
+            return Ok(Settled { plan, origins });
+        }
+        let input = match plan {
+            LogicalPlan::Projection(projection) => projection.input,
+            other => Arc::new(other),
+        };
+        let named = exprs
+            .into_iter()
+            .zip(schema.columns())
+            .map(|(expr, name)| match expr {
+                Expr::Column(column) if column == name => Expr::Column(column),
+                other => other.alias_qualified(name.relation, name.name),
+            });
+        let plan = LogicalPlan::Projection(Projection::try_new(named.collect(), input)?);
+        Ok(Settled { plan, origins })
+    }
+}
+
+pub(super) fn literals_as_doubles(settled: Settled) -> Result<Settled> {
+    if !settled.origins.contains(&Origin::Literal) {
+        return Ok(settled);
+    }
+    let mut columns = Columns::of(settled);
+    for mut column in Operand::all(&mut columns.exprs, &mut columns.types) {
+        if column.typed.origin == Origin::Literal {
+            column.cast(&ArrowType::Float64);
+        }
+    }
+    columns.finish()
+}
+
+impl Walk {
+    pub(super) fn union(&mut self, Union { inputs, schema }: Union) -> Result<Settled> {
+        let parts = inputs
+            .into_iter()
+            .map(|part| self.node(Arc::unwrap_or_clone(part)).map(Columns::of));
+        let mut parts = parts.collect::<Result<Vec<_>>>()?;
+        let mut types = Vec::new();
+        for at in 0..schema.fields().len() {
+            let mut column: Vec<_> = parts.iter_mut().map(|part| part.operand(at)).collect();
+            meet(&mut column, Meeting::Branches)?;
+            let own = column
+                .iter()
+                .map(Operand::data_type)
+                .find(|own| !own.is_null());
+            types.push(column_type(
+                &column,
+                own.cloned().unwrap_or(ArrowType::Null),
+            ));
+        }
+        let inputs = parts
+            .into_iter()
+            .map(|part| Ok(Arc::new(part.finish()?.plan)))
+            .collect::<Result<_>>()?;
+        let schema = with_types(&schema, types.iter().map(|typed| &typed.data_type))?;
+        Ok(Settled {
+            plan: LogicalPlan::Union(Union { inputs, schema }),
+            origins: origins(&types),
+        })
+    }
+
+    pub(super) fn values(&mut self, values: Values) -> Result<Settled> {
+        let (LogicalPlan::Values(Values { schema, mut values }), scope) =
+            self.scope_of(LogicalPlan::Values(values))?
+        else {
+            unreachable!("only the subqueries of the node were changed");
+        };
+        let mut types = Vec::new();
+        for (at, field) in schema.fields().iter().enumerate() {
+            let mut cells = Vec::with_capacity(values.len());
+            for row in &mut values {
+                let (cell, typed) = scope.settle(as_written(take(&mut row[at])))?;
+                row[at] = cell;
+                cells.push(typed);
+            }
+            let mut column = Operand::all(values.iter_mut().map(|row| &mut row[at]), &mut cells);
+            meet(&mut column, Meeting::Choice)?;
+            let own: Vec<_> = column
+                .iter()
+                .map(Operand::data_type)
+                .filter(|own| !own.is_null())
+                .cloned()
+                .collect();
+            let common = type_union_resolution(&own).unwrap_or_else(|| field.data_type().clone());
+            cast_each(&mut column, |_| true, &common);
+            types.push(column_type(&column, common));
+        }
+        let schema = with_types(&schema, types.iter().map(|typed| &typed.data_type))?;
+        Ok(Settled {
+            plan: LogicalPlan::Values(Values { schema, values }),
+            origins: origins(&types),
+        })
+    }
+
+    /// The first part gives the types of all rounds. That of `1.0` would hold none of them, so it is a DOUBLE there.
+    pub(super) fn recursion(&mut self, query: RecursiveQuery) -> Result<Settled> {
+        let first = literals_as_doubles(self.node(Arc::unwrap_or_clone(query.static_term))?)?;
+        let types = || {
+            first
+                .plan
+                .schema()
+                .fields()
+                .iter()
+                .map(|field| field.data_type())
+        };
+        let next =
+            Arc::unwrap_or_clone(query.recursive_term).transform_up_with_subqueries(|node| {
+                match &node {
+                    LogicalPlan::TableScan(scan)
+                        if scan.table_name.table() == query.name
+                            && source_as_provider(&scan.source)?.is::<CteWorkTable>() =>
+                    {
+                        let schema = with_types(&scan.projected_schema, types())?;
+                        let table =
+                            Arc::new(CteWorkTable::new(&query.name, Arc::clone(schema.inner())));
+                        let scan = LogicalPlanBuilder::scan(
+                            scan.table_name.clone(),
+                            provider_as_source(table),
+                            None,
+                        )?;
+                        scan.build().map(Transformed::yes)
+                    }
+                    _ => Ok(Transformed::no(node)),
+                }
+            })?;
+        let next = match next.data {
+            next @ LogicalPlan::Projection(_) => {
+                rewrite_expressions(next, |column| Ok(Transformed::yes(as_written(column))))?.data
+            }
+            other => other,
+        };
+        let mut next = Columns::of(self.node(next)?);
+        for (at, data_type) in types().enumerate() {
+            next.operand(at).cast(data_type);
+        }
+        let query = RecursiveQuery::try_new(
+            query.name,
+            Arc::new(first.plan),
+            Arc::new(next.finish()?.plan),
+            query.is_distinct,
+        )?;
+        Ok(Settled {
+            plan: LogicalPlan::RecursiveQuery(query),
+            origins: first.origins,
+        })
+    }
+}
+
+/// A value without the cast to the number or date that DataFusion took its column for.
+fn as_written(value: Expr) -> Expr {
+    let value = value.unalias();
+    let may_change = |own: &ArrowType| *own == ArrowType::Date32 || without_decimals(own) != *own;
+    let is_implicit = is_implicit_cast(&value);
+    match value {
+        Expr::Cast(cast) if is_implicit && may_change(cast.field.data_type()) => *cast.expr,
+        Expr::Literal(null, None) if null.is_null() => Expr::default(),
+        other => other,
+    }
+}
+
+fn column_type(values: &[Operand<'_>], data_type: ArrowType) -> Typed {
+    Typed::new(
+        data_type,
+        values
+            .iter()
+            .map(|value| value.typed.origin)
+            .max()
+            .unwrap_or_default(),
+    )
+}
+
+fn origins(types: &[Typed]) -> Vec<Origin> {
+    types.iter().map(|typed| typed.origin).collect()
+}
+
+fn with_types<'a>(
+    schema: &DFSchema,
+    types: impl Iterator<Item = &'a ArrowType>,
+) -> Result<DFSchemaRef> {
+    let fields = schema.iter().zip(types).map(|((table, field), data_type)| {
+        (
+            table.cloned(),
+            Arc::new(field.as_ref().clone().with_data_type(data_type.clone())),
+        )
+    });
+    Ok(Arc::new(DFSchema::new_with_metadata(
+        fields.collect(),
+        schema.metadata().clone(),
+    )?))
+}

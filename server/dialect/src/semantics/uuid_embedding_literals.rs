@@ -1,0 +1,223 @@
+//! Text beside UUID and EMBEDDING columns, brought into the form of the column.
+//!
+//! UUIDs are lower-case text to DataFusion: without this, a comparison with an upper-case UUID would quietly be false.
+
+use arrow::datatypes::Field as ArrowField;
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{DFSchema, DataFusionError, Result, ScalarValue};
+use datafusion::logical_expr::expr::InList;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{
+    Between, BinaryExpr, Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast,
+};
+use kalam_link_core::DataType;
+use kalam_link_core::Value;
+use kalam_link_core::cell::{UuidText, parse_uuid, value_from_cell};
+
+use super::functions::kernel::{Kernel as _, own_error};
+use super::functions::vectors::VectorArgument;
+use super::numeric_casts::Failure;
+use super::uuid_json_casts::checked_text;
+use crate::common::plan_inspection::compares;
+use crate::common::preserve_column_names::rewrite_expressions;
+use crate::common::scalar_values::embedding_scalar;
+use crate::common::wire_types::wire_type;
+
+/// Functions that give one of their operands.
+pub const CHOOSE: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
+
+/// Characters of a malformed text that an error shows.
+const SHOWN_CHARS_MAX: usize = 60;
+
+/// Rewrites the literals of a plan whose types are not settled yet.
+pub fn own_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
+    Ok(plan.transform_up_with_subqueries(rewrite_node)?.data)
+}
+
+fn rewrite_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    if plan.inputs().is_empty() && !matches!(plan, LogicalPlan::Values(_)) {
+        return Ok(Transformed::no(plan));
+    }
+    let schema = merge_schema(&plan.inputs());
+    let plan = rewrite_expressions(plan, |expr| {
+        expr.transform_up(|part| rewrite(part, &schema))
+    })?;
+    if plan.transformed {
+        plan.map_data(LogicalPlan::recompute_schema)
+    } else {
+        Ok(plan)
+    }
+}
+
+fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(op) => {
+            let (mut left, mut right) = (left, right);
+            let changed = fit(&mut left, &right, schema)? | fit(&mut right, &left, schema)?;
+            let expr = Expr::BinaryExpr(BinaryExpr { left, op, right });
+            Ok(Transformed::new_transformed(expr, changed))
+        }
+        Expr::InList(InList {
+            expr,
+            mut list,
+            negated,
+        }) => {
+            let mut changed = false;
+            for item in &mut list {
+                changed |= fit(item, &expr, schema)?;
+            }
+            if list.iter().any(|item| !matches!(item, Expr::Literal(..))) {
+                return Ok(Transformed::yes(one_of(&expr, list, negated)));
+            }
+            Ok(Transformed::new_transformed(
+                Expr::InList(InList {
+                    expr,
+                    list,
+                    negated,
+                }),
+                changed,
+            ))
+        }
+        Expr::Between(Between {
+            expr,
+            negated,
+            mut low,
+            mut high,
+        }) => {
+            let changed = fit(&mut low, &expr, schema)? | fit(&mut high, &expr, schema)?;
+            Ok(Transformed::new_transformed(
+                Expr::Between(Between {
+                    expr,
+                    negated,
+                    low,
+                    high,
+                }),
+                changed,
+            ))
+        }
+        Expr::ScalarFunction(mut call) if CHOOSE.contains(&call.name()) => {
+            let mut operands: Vec<&mut Expr> = call.args.iter_mut().collect();
+            let changed = fit_among(&mut operands, schema)?;
+            Ok(Transformed::new_transformed(
+                Expr::ScalarFunction(call),
+                changed,
+            ))
+        }
+        Expr::Case(mut case) => {
+            let results = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
+            let mut operands: Vec<&mut Expr> =
+                results.chain(case.else_expr.as_deref_mut()).collect();
+            let changed = fit_among(&mut operands, schema)?;
+            Ok(Transformed::new_transformed(Expr::Case(case), changed))
+        }
+        Expr::Cast(Cast { expr, field }) if takes_any_text(&expr, &field, schema) => {
+            let text = checked_text(*expr, wire_type(&field), Failure::Error);
+            Ok(Transformed::yes(text))
+        }
+        Expr::Cast(Cast { expr, field })
+            if matches!(wire_type(&field), DataType::Embedding(_))
+                && expr.get_type(schema).is_ok_and(|own| own.is_string()) =>
+        {
+            let expr = Box::new(VectorArgument.call(vec![*expr]));
+            Ok(Transformed::yes(Expr::Cast(Cast { expr, field })))
+        }
+        Expr::TryCast(TryCast { expr, field }) if takes_any_text(&expr, &field, schema) => {
+            let text = checked_text(*expr, wire_type(&field), Failure::Null);
+            Ok(Transformed::yes(text))
+        }
+        other => Ok(Transformed::no(other)),
+    }
+}
+
+/// Whether a cast to the type of `target` has to be one of ours.
+fn takes_any_text(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
+    let target = wire_type(target);
+    matches!(target, DataType::Uuid | DataType::Json) && own_type(expr, schema) != Some(target)
+}
+
+/// The error that an evaluation without planner gives.
+pub(super) fn invalid(text: &str, data_type: DataType) -> DataFusionError {
+    let shown = text.chars().take(SHOWN_CHARS_MAX).collect();
+    own_error(kalam_sql::Error::InvalidValue { shown, data_type })
+}
+
+/// Brings the literals among expressions of which one is chosen into the form of the others.
+fn fit_among(operands: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
+    let typed = operands
+        .iter()
+        .find(|operand| own_type(operand, schema).is_some_and(has_own_form))
+        .map(|operand| (**operand).clone());
+    let Some(typed) = typed else {
+        return Ok(false);
+    };
+    let mut changed = false;
+    for operand in operands {
+        if matches!(operand, Expr::Literal(ScalarValue::Utf8(Some(_)), _)) {
+            changed |= fit(operand, &typed, schema)?;
+        }
+    }
+    Ok(changed)
+}
+
+/// Whether text has to be brought into another form to stand for a value of the type.
+fn has_own_form(data_type: DataType) -> bool {
+    matches!(data_type, DataType::Uuid | DataType::Embedding(_))
+}
+
+/// `IN` with items that are no literals, as comparisons: DataFusion forgets that one of them is NULL.
+fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
+    let any = list
+        .into_iter()
+        .map(|item| expr.clone().eq(item))
+        .reduce(Expr::or)
+        .unwrap_or_else(|| datafusion::prelude::lit(false));
+    if negated { !any } else { any }
+}
+
+/// Brings the literal `expr` into the form of `beside`; says whether it did.
+fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
+    let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr else {
+        return Ok(false);
+    };
+    let fitting = match own_type(beside, schema) {
+        Some(DataType::Uuid) => match parse_uuid(text) {
+            Some(bytes) => ScalarValue::Utf8(Some(UuidText(&bytes).to_string())),
+            None => return Err(invalid(text, DataType::Uuid)),
+        },
+        Some(data_type @ DataType::Embedding(_)) => {
+            match value_from_cell(&serde_json::Value::String(text.clone()), data_type) {
+                Ok(Value::Embedding(floats)) => embedding_scalar(&floats),
+                _ => return Err(invalid(text, data_type)),
+            }
+        }
+        _ => return Ok(false),
+    };
+    *expr = Expr::Literal(fitting, None);
+    Ok(true)
+}
+
+/// The type of a column, if `expr` gives values of one, perhaps renamed or beside others.
+fn own_type(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
+    // What these give is that of their operands, but their fields do not say so.
+    let among = |operands: &mut dyn Iterator<Item = &Expr>| {
+        operands
+            .filter_map(|operand| own_type(operand, schema))
+            .find(|data_type| has_own_form(*data_type))
+    };
+    match expr {
+        Expr::ScalarFunction(call) if CHOOSE.contains(&call.name()) => among(&mut call.args.iter()),
+        Expr::Case(case) => {
+            let results = case.when_then_expr.iter().map(|(_, then)| &**then);
+            among(&mut results.chain(case.else_expr.as_deref()))
+        }
+        Expr::Column(_)
+        | Expr::Alias(_)
+        | Expr::Cast(_)
+        | Expr::ScalarFunction(_)
+        | Expr::ScalarSubquery(_) => {
+            let (_, field) = expr.to_field(schema).ok()?;
+            Some(wire_type(&field))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,123 @@
+//! Casts to UUID and JSON. Both are text to DataFusion, which would take any text for one.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray as _, StringArray};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::metadata::FieldMetadata;
+use datafusion::common::{Result, ScalarValue};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
+};
+use kalam_link_core::DataType;
+use kalam_link_core::cell::{UuidText, parse_uuid};
+use kalam_store::arrow_types::typed_field;
+
+use super::functions::kernel::own_error;
+use super::numeric_casts::Failure;
+use super::uuid_embedding_literals::invalid;
+
+/// `expr` as text that is of the type `target`: UUIDs in the form in which they are stored, JSON as it is.
+pub(super) fn checked_text(expr: Expr, target: DataType, failure: Failure) -> Expr {
+    // A comparison has to see that it is a constant.
+    if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr
+        && target == DataType::Uuid
+        && let Ok(uuid) = uuid(text)
+    {
+        let types = FieldMetadata::from(&typed_field("", target, true));
+        return Expr::Literal(ScalarValue::Utf8(Some(uuid)), Some(types));
+    }
+    let function = TextCast {
+        target,
+        failure,
+        signature: Signature::exact(vec![ArrowType::Utf8], Volatility::Immutable),
+    };
+    ScalarUDF::new_from_impl(function).call(vec![expr])
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct TextCast {
+    target: DataType,
+    failure: Failure,
+    signature: Signature,
+}
+
+impl TextCast {
+    fn converted(&self, texts: &ArrayRef) -> Result<ArrayRef> {
+        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        let texts = cast(texts, &ArrowType::Utf8)?;
+        let strings = texts.as_string::<i32>();
+        if self.target == DataType::Uuid {
+            let uuids = strings.iter().map(|text| self.one(text, uuid));
+            return Ok(Arc::new(uuids.collect::<Result<StringArray>>()?));
+        }
+        if self.failure == Failure::Null {
+            let valid = strings.iter().map(|text| self.one(text, json));
+            return Ok(Arc::new(valid.collect::<Result<StringArray>>()?));
+        }
+        for text in strings.iter().flatten() {
+            json(text)?;
+        }
+        Ok(texts)
+    }
+
+    fn one<'a, T>(
+        &self,
+        text: Option<&'a str>,
+        read: impl Fn(&'a str) -> Result<T>,
+    ) -> Result<Option<T>> {
+        match text.map(read).transpose() {
+            Err(_) if self.failure == Failure::Null => Ok(None),
+            result => result,
+        }
+    }
+}
+
+fn uuid(text: &str) -> Result<String> {
+    let bytes = parse_uuid(text).ok_or_else(|| invalid(text, DataType::Uuid))?;
+    Ok(UuidText(&bytes).to_string())
+}
+
+fn json(text: &str) -> Result<&str> {
+    kalam_sql::check_json(text).map_err(own_error)?;
+    Ok(text)
+}
+
+impl ScalarUDFImpl for TextCast {
+    fn name(&self) -> &str {
+        match (self.target, self.failure) {
+            (DataType::Uuid, Failure::Error) => "to_uuid",
+            (DataType::Uuid, Failure::Null) => "try_to_uuid",
+            (_, Failure::Error) => "to_json",
+            (_, Failure::Null) => "try_to_json",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Utf8)
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        let nullable = self.failure == Failure::Null
+            || args.arg_fields.iter().any(|field| field.is_nullable());
+        Ok(typed_field(self.name(), self.target, nullable).into())
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        match &args.args[0] {
+            ColumnarValue::Array(texts) => Ok(ColumnarValue::Array(self.converted(texts)?)),
+            ColumnarValue::Scalar(text) => {
+                let text = self.converted(&text.to_array()?)?;
+                Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(
+                    &text, 0,
+                )?))
+            }
+        }
+    }
+}

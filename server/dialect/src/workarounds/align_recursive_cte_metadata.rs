@@ -1,0 +1,77 @@
+//! Both parts of a recursive query say the same of their columns.
+//!
+//! DataFusion 55 refuses parts whose columns differ in their metadata. KalamDB keeps there what Arrow has no type for: a
+//! column of a table has some, and what is computed from it has none.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use datafusion::common::metadata::FieldMetadata;
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{Column, DFSchema, Result};
+use datafusion::logical_expr::expr::Alias;
+use datafusion::logical_expr::logical_plan::RecursiveQuery;
+use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
+
+/// The metadata of each column.
+type Described = Vec<HashMap<String, String>>;
+
+pub fn agreeing_recursion(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let changed = plan.transform_up_with_subqueries(|node| match node {
+        LogicalPlan::RecursiveQuery(query) => agreeing(query),
+        node => Ok(Transformed::no(node)),
+    })?;
+    if !changed.transformed {
+        return Ok(changed.data);
+    }
+    let plan = changed.data;
+    let plan =
+        plan.transform_up_with_subqueries(|node| node.recompute_schema().map(Transformed::yes))?;
+    Ok(plan.data)
+}
+
+fn agreeing(query: RecursiveQuery) -> Result<Transformed<LogicalPlan>> {
+    let (first, next) = (query.static_term.schema(), query.recursive_term.schema());
+    let all: Described = first
+        .fields()
+        .iter()
+        .zip(next.fields())
+        .map(|(first, next)| {
+            let mut all = next.metadata().clone();
+            all.extend(first.metadata().clone());
+            all
+        })
+        .collect();
+    if has(first, &all) && has(next, &all) {
+        return Ok(Transformed::no(LogicalPlan::RecursiveQuery(query)));
+    }
+    let query = RecursiveQuery::try_new(
+        query.name,
+        described(query.static_term, &all)?,
+        described(query.recursive_term, &all)?,
+        query.is_distinct,
+    )?;
+    Ok(Transformed::yes(LogicalPlan::RecursiveQuery(query)))
+}
+
+fn has(schema: &DFSchema, described: &Described) -> bool {
+    let fields = schema.fields().iter();
+    fields.map(|field| field.metadata()).eq(described)
+}
+
+/// The same plan, whose columns have that metadata.
+fn described(plan: Arc<LogicalPlan>, all: &Described) -> Result<Arc<LogicalPlan>> {
+    if has(plan.schema(), all) {
+        return Ok(plan);
+    }
+    let columns = plan.schema().iter().zip(all);
+    let columns = columns
+        .map(|((qualifier, field), metadata)| {
+            let column = Expr::Column(Column::from((qualifier, field)));
+            let named = Alias::new(column, qualifier.cloned(), field.name());
+            Expr::Alias(named.with_metadata(Some(FieldMetadata::from(metadata))))
+        })
+        .collect();
+    let projection = Projection::try_new(columns, plan)?;
+    Ok(Arc::new(LogicalPlan::Projection(projection)))
+}

@@ -1,0 +1,199 @@
+//! What is constant before an outer join is not behind it: rows without a partner have NULL on the optional side.
+//!
+//! DataFusion forgets that, and then neither sorts nor groups by such columns. So joins do not get to know what is
+//! constant on that side.
+
+use std::sync::Arc;
+
+use crate::common::plan_inspection::join_type;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{JoinType, Result, Statistics};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::execution_plan::CardinalityEffect;
+use datafusion::physical_plan::filter_pushdown::{FilterDescription, FilterPushdownPhase};
+use datafusion::physical_plan::projection::ProjectionExec;
+use datafusion::physical_plan::{
+    ChildStats, ChildrenPropertiesMode, DisplayAs, DisplayFormatType, ExecutionPlan,
+    PlanProperties, ReplaceChildrenOptions, StatisticsArgs, replace_children_if_necessary,
+};
+
+#[derive(Debug)]
+pub(crate) struct OptionalSides;
+
+impl PhysicalOptimizerRule for OptionalSides {
+    fn name(&self) -> &'static str {
+        "optional_sides"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let changed = plan.transform_up(|node| {
+            let is_optional = match join_type(&node) {
+                Some(JoinType::Left) => [false, true],
+                Some(JoinType::Right) => [true, false],
+                Some(JoinType::Full) => [true, true],
+                _ => return Ok(Transformed::no(node)),
+            };
+            let sides = node.children().into_iter().zip(is_optional);
+            let sides = sides
+                .map(|(side, is_optional)| -> Result<Arc<dyn ExecutionPlan>> {
+                    let known = side.properties().equivalence_properties();
+                    if !is_optional || known.constants().is_empty() {
+                        return Ok(Arc::clone(side));
+                    }
+                    Ok(Arc::new(OptionalExec::new(Arc::clone(side))?))
+                })
+                .collect::<Result<Vec<_>>>()?;
+            replace_children_if_necessary(node, sides).map(Transformed::yes)
+        })?;
+        Ok(changed.data)
+    }
+}
+
+/// Gives the rows of its input and says all about them but what is constant.
+#[derive(Clone, Debug)]
+struct OptionalExec {
+    input: Arc<dyn ExecutionPlan>,
+    properties: Arc<PlanProperties>,
+}
+
+impl OptionalExec {
+    fn new(input: Arc<dyn ExecutionPlan>) -> Result<Self> {
+        let known = input.properties().equivalence_properties();
+        let orderings = known.oeq_class().iter().cloned();
+        let mut equivalence = EquivalenceProperties::new_with_orderings(input.schema(), orderings);
+        for equal in known.eq_group().iter() {
+            // What equals a literal is constant.
+            let mut columns = equal.iter().filter(|expr| expr.is::<Column>());
+            let Some(first) = columns.next() else {
+                continue;
+            };
+            for column in columns {
+                equivalence.add_equal_conditions(Arc::clone(first), Arc::clone(column))?;
+            }
+        }
+        let properties = PlanProperties::clone(input.properties()).with_eq_properties(equivalence);
+        Ok(Self {
+            input,
+            properties: Arc::new(properties),
+        })
+    }
+}
+
+impl DisplayAs for OptionalExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for OptionalExec {
+    fn name(&self) -> &str {
+        "OptionalExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn maintains_input_order(&self) -> Vec<bool> {
+        vec![true]
+    }
+
+    fn benefits_from_input_partitioning(&self) -> Vec<bool> {
+        vec![false]
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        vec![&self.input]
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        mut children: Vec<Arc<dyn ExecutionPlan>>,
+        options: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let input = children.swap_remove(0);
+        Ok(Arc::new(match options.children_properties {
+            ChildrenPropertiesMode::Keep => Self {
+                input,
+                properties: Arc::clone(&self.properties),
+            },
+            ChildrenPropertiesMode::Recompute => Self::new(input)?,
+        }))
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        children: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        self.replace_children(
+            children,
+            ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute),
+        )
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        self.input.execute(partition, context)
+    }
+
+    fn child_stats_requests(&self, partition: Option<usize>) -> Vec<ChildStats> {
+        vec![ChildStats::At(partition)]
+    }
+
+    fn statistics_from_inputs(
+        &self,
+        inputs: &[Arc<Statistics>],
+        _: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        Ok(Arc::clone(&inputs[0]))
+    }
+
+    fn supports_limit_pushdown(&self) -> bool {
+        true
+    }
+
+    fn cardinality_effect(&self) -> CardinalityEffect {
+        CardinalityEffect::Equal
+    }
+
+    fn try_swapping_with_projection(
+        &self,
+        projection: &ProjectionExec,
+    ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        Ok(match self.input.try_swapping_with_projection(projection)? {
+            Some(input) => Some(Arc::new(Self::new(input)?)),
+            None => None,
+        })
+    }
+
+    fn gather_filters_for_pushdown(
+        &self,
+        _: FilterPushdownPhase,
+        filters: Vec<Arc<dyn PhysicalExpr>>,
+        _: &ConfigOptions,
+    ) -> Result<FilterDescription> {
+        FilterDescription::from_children(filters, &self.children())
+    }
+}

@@ -1,0 +1,205 @@
+//! Keeps DataFusion's expression simplifier from losing NULL when it merges conditions on one column.
+//!
+//! The simplifier treats two IN lists that meet in an AND or OR as plain sets (apache/datafusion#24258). It turns
+//! `a IN (1, 2) AND a NOT IN (3, NULL)` into `a IN (1, 2)`, and `a IN (1, 2) AND a IN (3, 4)` into FALSE even where `a` is NULL.
+//! It also builds such lists itself, from OR, CASE, `= ANY` and regular expressions, and its rules cannot be switched off one by one.
+//! So while it runs, every operand that could become a list is wrapped in a barrier, which no rule looks through.
+
+use std::mem::{swap, take};
+
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
+use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
+use datafusion::logical_expr::{
+    BinaryExpr, ColumnarValue, Expr, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs,
+    ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+};
+use datafusion::optimizer::simplify_expressions::SimplifyExpressions;
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
+
+use crate::common::plan_inspection::compares;
+use crate::common::preserve_column_names::rewrite_expressions;
+
+/// Runs DataFusion's rule on one plan node, with barriers in its conditions.
+pub(crate) fn simplify(
+    rule: &SimplifyExpressions,
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let simplified = if needs_barriers(&plan)? {
+        rewrite_expressions(plan, |expr| expr.transform_down(add_barriers))?
+            .transform_data(|plan| rule.rewrite(plan, config))?
+            .transform_data(remove_barriers)?
+    } else {
+        rule.rewrite(plan, config)?
+    };
+    simplified.transform_data(put_literals_last)
+}
+
+fn needs_barriers(plan: &LogicalPlan) -> Result<bool> {
+    let visited = plan.apply_expressions(|expr| {
+        Ok(if expr.exists(|part| Ok(combines_conditions(part)))? {
+            TreeNodeRecursion::Stop
+        } else {
+            TreeNodeRecursion::Continue
+        })
+    })?;
+    Ok(visited == TreeNodeRecursion::Stop)
+}
+
+/// The simplifier rewrites a boolean CASE to AND and OR.
+fn combines_conditions(expr: &Expr) -> bool {
+    matches!(expr, Expr::Case(_)) || matches!(operator(expr), Some(Operator::And | Operator::Or))
+}
+
+fn operator(expr: &Expr) -> Option<Operator> {
+    match expr {
+        Expr::BinaryExpr(binary) => Some(binary.op),
+        _ => None,
+    }
+}
+
+/// Wraps the direct operands of `expr` that could become IN lists.
+fn add_barriers(expr: Expr) -> Result<Transformed<Expr>> {
+    use Operator::{And, Eq, NotEq, Or};
+    let expr = push_down_not(expr);
+    // Chains stay open, so that `a = 1 OR a = 2` still becomes a list and common factors are still found.
+    let open: &[Operator] = match operator(&expr.data) {
+        Some(And) => &[And],
+        Some(Or) => &[And, Or],
+        // `x = FALSE` becomes NOT x.
+        Some(Eq | NotEq) => &[],
+        _ if matches!(expr.data, Expr::Case(_)) => &[],
+        _ => return Ok(expr),
+    };
+    expr.transform_data(|expr| {
+        expr.map_children(|operand| {
+            let is_open = operator(&operand).is_some_and(|op| open.contains(&op));
+            Ok(if !is_open && may_become_list(&operand)? {
+                Transformed::yes(Barrier::around(operand))
+            } else {
+                Transformed::no(operand)
+            })
+        })
+    })
+}
+
+/// Applies De Morgan's laws. If the simplifier did, it would create AND and OR whose operands have no barrier.
+fn push_down_not(expr: Expr) -> Transformed<Expr> {
+    let Expr::Not(negated) = expr else {
+        return Transformed::no(expr);
+    };
+    let not = |operand| Expr::Not(operand);
+    match *negated {
+        Expr::Not(inner) => Transformed::yes(push_down_not(*inner).data),
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::And,
+            right,
+        }) => Transformed::yes(not(left).or(not(right))),
+        Expr::BinaryExpr(BinaryExpr {
+            left,
+            op: Operator::Or,
+            right,
+        }) => Transformed::yes(not(left).and(not(right))),
+        other => Transformed::no(not(Box::new(other))),
+    }
+}
+
+fn may_become_list(expr: &Expr) -> Result<bool> {
+    expr.exists(|part| {
+        Ok(match part {
+            Expr::InList(_) => true,
+            Expr::ScalarFunction(call) => matches!(call.name(), "array_has" | "regexp_like"),
+            _ => {
+                combines_conditions(part)
+                    || matches!(
+                        operator(part),
+                        Some(
+                            Operator::RegexMatch
+                                | Operator::RegexIMatch
+                                | Operator::RegexNotMatch
+                                | Operator::RegexNotIMatch
+                        )
+                    )
+            }
+        })
+    })
+}
+
+fn remove_barriers(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    rewrite_expressions(plan, |expr| {
+        expr.transform_up(|part| {
+            Ok(match part {
+                Expr::ScalarFunction(mut call) if call.func.inner().is::<Barrier>() => {
+                    Transformed::yes(take(&mut call.args[0]))
+                }
+                other => Transformed::no(other),
+            })
+        })
+    })
+}
+
+/// Rewrites `1 < a` to `a > 1`. Filter pushdown merges comparisons of one column and relies on that form: it takes
+/// `1 = a AND a = 1` for a contradiction. The simplifier does not establish it in joins, nor for constants that it has just computed.
+fn put_literals_last(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    if !matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Join(_)) {
+        return Ok(Transformed::no(plan));
+    }
+    plan.map_expressions(|expr| {
+        expr.transform_up(|mut part| {
+            if let Expr::BinaryExpr(BinaryExpr { left, op, right }) = &mut part
+                && compares(*op)
+                && left.as_literal().is_some()
+                && right.as_literal().is_none()
+                && let Some(swapped) = op.swap()
+            {
+                swap(left, right);
+                *op = swapped;
+                return Ok(Transformed::yes(part));
+            }
+            Ok(Transformed::no(part))
+        })
+    })
+}
+
+/// The identity function.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Barrier(Signature);
+
+impl Barrier {
+    fn around(expr: Expr) -> Expr {
+        ScalarUDF::new_from_impl(Self(Signature::any(1, Volatility::Immutable))).call(vec![expr])
+    }
+}
+
+impl ScalarUDFImpl for Barrier {
+    fn name(&self) -> &str {
+        "barrier"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(types[0].clone())
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(FieldRef::clone(&args.arg_fields[0]))
+    }
+
+    /// A constant needs no barrier, and may decide the condition around it.
+    fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
+        Ok(match args[0] {
+            Expr::Literal(..) => ExprSimplifyResult::Simplified(args.swap_remove(0)),
+            _ => ExprSimplifyResult::Original(args),
+        })
+    }
+
+    fn invoke_with_args(&self, mut args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        Ok(args.args.swap_remove(0))
+    }
+}

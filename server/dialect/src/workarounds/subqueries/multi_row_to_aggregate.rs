@@ -1,0 +1,227 @@
+//! Values of subqueries that read columns from outside of them and may find several rows.
+//!
+//! DataFusion 55 joins such a value only if an aggregate makes one row of those that belong together. `ORDER BY … LIMIT 1`
+//! takes the first of them. Without LIMIT there may be but one, which matters only where a row outside asks for it: so the
+//! aggregate gives the value with the number of rows, and a function behind the join looks at that.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::array::{Array as _, AsArray as _, StructArray, new_null_array};
+use arrow::buffer::NullBuffer;
+use arrow::compute::{is_null, nullif};
+use arrow::datatypes::{DataType as ArrowType, Field, FieldRef, Fields, Int64Type};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Column, Result, exec_err};
+use datafusion::functions_aggregate::expr_fn::{count, first_value, max};
+use datafusion::logical_expr::{
+    Aggregate, ColumnarValue, Expr, FetchType, LogicalPlan, Projection, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, SortExpr, Volatility, lit,
+};
+
+use super::null_aware_predicates::keeps_one;
+use super::pull_up_correlated_filters::scalar;
+
+/// The value of the only row, or of the first if the subquery asks for that.
+pub(super) fn single(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
+    let (rows, takes_first) = match &**subquery {
+        LogicalPlan::Limit(limit) if keeps_one(limit) => {
+            let fetch = limit.get_fetch_type();
+            let takes_first = matches!(fetch, Ok(FetchType::Literal(Some(1))));
+            (&limit.input, takes_first)
+        }
+        _ => (subquery, false),
+    };
+    let field = Arc::clone(rows.schema().field(0));
+    let (rows, order) = ordered(rows, takes_first)?;
+    let mut calls = vec![kept(field.data_type(), order)];
+    if !takes_first {
+        calls.push(count(lit(1_i64)));
+    }
+    let group = Aggregate::try_new(Arc::new(rows), Vec::new(), calls)?;
+    let given = group.schema.columns().into_iter().map(Expr::Column);
+    let mut given = given.collect::<Vec<_>>();
+    let value = if takes_first {
+        given.swap_remove(0)
+    } else {
+        COUNTED.call(given)
+    };
+    let group = Arc::new(LogicalPlan::Aggregate(group));
+    let row = Projection::try_new(vec![value.alias("_value")], group)?;
+    let value = scalar(LogicalPlan::Projection(row))?;
+    if takes_first {
+        return Ok(value);
+    }
+    let only = OnlyRow {
+        field: Arc::new(field.as_ref().clone().with_nullable(true)),
+        signature: Signature::any(1, Volatility::Immutable),
+    };
+    Ok(ScalarUDF::new_from_impl(only).call(vec![value]))
+}
+
+/// The rows without their order, which is given beside them if it matters. Their columns are the value and what they are
+/// ordered by, with names that nothing else has: the join confuses equal ones.
+fn ordered(mut plan: &Arc<LogicalPlan>, is_asked: bool) -> Result<(LogicalPlan, Vec<SortExpr>)> {
+    let value = Column::from(plan.schema().qualified_field(0));
+    let mut columns = vec![Expr::Column(value)];
+    let mut order = Vec::new();
+    loop {
+        plan = match &**plan {
+            LogicalPlan::Projection(projection) => {
+                let columns_beneath = columns
+                    .into_iter()
+                    .map(|column| beneath(column, projection));
+                columns = columns_beneath.collect::<Result<_>>()?;
+                &projection.input
+            }
+            LogicalPlan::Sort(sort) if sort.fetch.is_none() && order.is_empty() => {
+                if is_asked {
+                    order.clone_from(&sort.expr);
+                    columns.extend(sort.expr.iter().map(|key| key.expr.clone()));
+                }
+                &sort.input
+            }
+            _ => break,
+        };
+    }
+    let mut keys = columns.split_off(1).into_iter().map(Expr::unalias);
+    // What rows are ordered by twice decides nothing the second time, and the aggregate does not expect it.
+    order.retain_mut(|key| {
+        let column = keys.next().expect("there is a column for each key");
+        let is_new = !columns[1..].contains(&column);
+        if is_new {
+            key.expr = Expr::Column(Column::new_unqualified(name(columns.len())));
+            columns.push(column);
+        }
+        is_new
+    });
+    let columns = columns.into_iter().enumerate();
+    let columns = columns.map(|(at, column)| column.unalias().alias(name(at)));
+    let rows = Projection::try_new(columns.collect(), Arc::clone(plan))?;
+    Ok((LogicalPlan::Projection(rows), order))
+}
+
+fn name(at: usize) -> String {
+    format!("_value {at}")
+}
+
+/// An expression over the columns of a projection as one over those beneath it.
+pub(super) fn beneath(expr: Expr, projection: &Projection) -> Result<Expr> {
+    let seen = expr.transform(|part| match part {
+        Expr::Column(column) => {
+            let at = projection.schema.index_of_column(&column)?;
+            Ok(Transformed::yes(projection.expr[at].clone().unalias()))
+        }
+        part => Ok(Transformed::no(part)),
+    })?;
+    Ok(seen.data)
+}
+
+/// The aggregate that keeps the value of one row, that of the first in `order`.
+fn kept(data_type: &ArrowType, mut order: Vec<SortExpr>) -> Expr {
+    let value = Expr::Column(Column::new_unqualified(name(0)));
+    if order.is_empty() {
+        // Of one value these are that value, and DataFusion finds them for many groups at once.
+        match data_type {
+            ArrowType::Utf8
+            | ArrowType::Binary
+            | ArrowType::Decimal128(..)
+            | ArrowType::Date32
+            | ArrowType::Time64(_)
+            | ArrowType::Timestamp(..) => return max(value),
+            whole if whole.is_integer() => return max(value),
+            // `max` takes -Infinity for the least finite number.
+            ArrowType::Float32 | ArrowType::Float64 => order.push(value.clone().sort(true, false)),
+            _ => {}
+        }
+    }
+    first_value(value, order)
+}
+
+static COUNTED: LazyLock<ScalarUDF> = LazyLock::new(|| {
+    ScalarUDF::new_from_impl(Counted {
+        signature: Signature::any(2, Volatility::Immutable),
+    })
+});
+
+/// A value with the number of rows that it is from, and NULL for no rows.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Counted {
+    signature: Signature,
+}
+
+impl Counted {
+    fn fields(value: &ArrowType) -> Fields {
+        Fields::from(vec![
+            Field::new("value", value.clone(), true),
+            Field::new("rows", ArrowType::Int64, true),
+        ])
+    }
+}
+
+impl ScalarUDFImpl for Counted {
+    fn name(&self) -> &str {
+        "counted"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(ArrowType::Struct(Self::fields(&types[0])))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let columns = args.args.iter().map(|arg| arg.to_array(args.number_rows));
+        let columns = columns.collect::<Result<Vec<_>>>()?;
+        let counts = columns[1].as_primitive::<Int64Type>();
+        let are_rows = counts.iter().map(|rows| rows != Some(0));
+        let are_rows = are_rows.collect::<NullBuffer>();
+        let fields = Self::fields(columns[0].data_type());
+        let counted = StructArray::try_new(fields, columns, Some(are_rows))?;
+        Ok(ColumnarValue::Array(Arc::new(counted)))
+    }
+}
+
+/// The value that [`Counted`] gave, if it is from one row. DataFusion is not told that this is strict: it would look at
+/// conditions on the value before the join, and find several rows where no row outside asks for them.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct OnlyRow {
+    field: FieldRef,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for OnlyRow {
+    fn name(&self) -> &str {
+        "only_row"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(self.field.data_type().clone())
+    }
+
+    fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(Arc::clone(&self.field))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let counted = args.args[0].to_array(args.number_rows)?;
+        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        let Some(counted) = counted.as_struct_opt() else {
+            let nulls = new_null_array(self.field.data_type(), args.number_rows);
+            return Ok(ColumnarValue::Array(nulls));
+        };
+        let is_missing = is_null(counted)?;
+        let counts = nullif(counted.column(1), &is_missing)?;
+        let mut counts = counts.as_primitive::<Int64Type>().iter().flatten();
+        if counts.any(|rows| rows > 1) {
+            return exec_err!("more than one row returned by a subquery used as an expression");
+        }
+        let values = nullif(counted.column(0), &is_missing)?;
+        Ok(ColumnarValue::Array(values))
+    }
+}

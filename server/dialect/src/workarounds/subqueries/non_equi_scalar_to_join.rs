@@ -1,0 +1,220 @@
+//! Values of subqueries that find their rows by more than equal columns: how many messages are newer than what was read.
+//!
+//! DataFusion 55 gathers the rows of a subquery by the columns that have to equal those outside. Where other conditions say
+//! which rows belong to one outside, a join brings these together first, and the aggregate goes through them.
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Column, DFSchema, JoinType, Result};
+use datafusion::logical_expr::utils::split_conjunction_owned;
+use datafusion::logical_expr::{
+    Aggregate, BinaryExpr, Expr, LogicalPlan, LogicalPlanBuilder, Operator, lit,
+};
+use datafusion::optimizer::scalar_subquery_to_join::ScalarSubqueryToJoin;
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
+
+use super::multi_row_to_aggregate::beneath;
+use super::predicate_value_to_join::{has, is_subquery, with_joins};
+use super::pull_up_correlated_filters::reads_outer;
+use crate::workarounds::except_intersect_all::with_number;
+
+/// DataFusion's rule that joins values of subqueries, for all conditions.
+pub(crate) fn join_values(
+    rule: &ScalarSubqueryToJoin,
+    plan: LogicalPlan,
+    config: &dyn OptimizerConfig,
+) -> Result<Transformed<LogicalPlan>> {
+    let is_filter = matches!(plan, LogicalPlan::Filter(_));
+    let has_values = is_filter || matches!(plan, LogicalPlan::Projection(_));
+    if !has_values || !has(&plan, |part| Matched::of(part).is_some())? {
+        return rule.rewrite(plan, config);
+    }
+    let columns = plan.inputs()[0].schema().columns();
+    let plan = with_joins(plan, |part, input| {
+        let value = Matched::of(&part).map(|value| {
+            let name = config.alias_generator().next("_matched");
+            value.joined(input, &name)
+        });
+        Ok(match value.transpose()? {
+            Some(value) => Transformed::yes(value),
+            None => Transformed::no(part),
+        })
+    })?;
+    if !is_filter {
+        let plan = rule.rewrite(plan, config)?;
+        return Ok(Transformed::yes(plan.data));
+    }
+    // Other subqueries of the filter are joined when the rule comes to it.
+    let columns = columns.into_iter().map(Expr::Column);
+    let plan = LogicalPlanBuilder::from(plan).project(columns)?;
+    plan.build().map(Transformed::yes)
+}
+
+/// An aggregate over the rows for which the conditions hold.
+struct Matched<'a> {
+    /// An expression over the columns of the aggregate.
+    value: Expr,
+    aggregate: &'a Aggregate,
+    /// Those of the aggregate, over the columns of `rows` like the conditions.
+    calls: Vec<Expr>,
+    conditions: Vec<Expr>,
+    rows: &'a LogicalPlan,
+}
+
+impl<'a> Matched<'a> {
+    /// The value that `expr` is, if it is such a one.
+    fn of(expr: &'a Expr) -> Option<Self> {
+        let Expr::ScalarSubquery(subquery) = expr else {
+            return None;
+        };
+        let mut plan = &*subquery.subquery;
+        let mut value = Expr::Column(Column::from(plan.schema().qualified_field(0)));
+        while let LogicalPlan::Projection(projection) = plan {
+            value = beneath(value, projection).ok()?;
+            plan = &projection.input;
+        }
+        let LogicalPlan::Aggregate(aggregate) = plan else {
+            return None;
+        };
+        let mut calls = aggregate.aggr_expr.clone();
+        let mut conditions = Vec::new();
+        let mut rows = &*aggregate.input;
+        loop {
+            rows = match rows {
+                LogicalPlan::Filter(filter) => {
+                    conditions.extend(split_conjunction_owned(filter.predicate.clone()));
+                    &filter.input
+                }
+                LogicalPlan::Projection(projection) if reads_outer(rows) => {
+                    for expr in calls.iter_mut().chain(&mut conditions) {
+                        *expr = beneath(std::mem::take(expr), projection).ok()?;
+                    }
+                    &projection.input
+                }
+                _ => break,
+            };
+        }
+        let is_such = aggregate.group_expr.is_empty()
+            && conditions
+                .iter()
+                .any(|condition| condition.contains_outer() && !is_equality(condition))
+            && !conditions.iter().any(has_subquery)
+            && !reads_outer(rows);
+        is_such.then_some(Self {
+            value,
+            aggregate,
+            calls,
+            conditions,
+            rows,
+        })
+    }
+
+    /// Gives the value as a column that is added to `input`. Names of others begin with `name`.
+    fn joined(self, input: &mut LogicalPlan, name: &str) -> Result<Expr> {
+        let own_columns = input.schema().columns();
+        let (outside, _) = with_number(std::mem::take(input).into(), Vec::new(), name)?;
+        let groups = outside.schema().columns().into_iter().map(Expr::Column);
+        let groups = groups.collect::<Vec<_>>();
+        let beside = Beside {
+            name,
+            schema: self.rows.schema(),
+        };
+        let seen = |exprs: &[Expr]| {
+            let exprs = exprs.iter().cloned();
+            exprs
+                .map(|expr| beside.seen(expr))
+                .collect::<Result<Vec<_>>>()
+        };
+        let rows = LogicalPlanBuilder::from(self.rows.clone()).project(beside.columns())?;
+        let joined = LogicalPlanBuilder::from(outside)
+            .join_on(rows.build()?, JoinType::Left, seen(&self.conditions)?)?
+            .build()?;
+        let first_call = groups.len();
+        let calls = seen(&self.calls)?;
+        let group = Aggregate::try_new(Arc::new(joined), groups, calls)?;
+
+        let value = self.value.transform_up(|part| match part {
+            Expr::Column(column) => {
+                let at = self.aggregate.schema.index_of_column(&column)?;
+                let call = group.schema.qualified_field(first_call + at);
+                Ok(Transformed::yes(Expr::Column(Column::from(call))))
+            }
+            part => Ok(Transformed::no(part)),
+        })?;
+        let value_name = format!("{name}.value");
+        let columns = own_columns.into_iter().map(Expr::Column);
+        let columns = columns.chain([value.data.alias(&value_name)]);
+        *input = LogicalPlanBuilder::from(LogicalPlan::Aggregate(group))
+            .project(columns)?
+            .build()?;
+        Ok(Expr::Column(Column::new_unqualified(value_name)))
+    }
+}
+
+/// The rows of the subquery beside those from outside, with names that nothing else has.
+struct Beside<'a> {
+    name: &'a str,
+    schema: &'a DFSchema,
+}
+
+impl Beside<'_> {
+    fn column(&self, at: usize) -> String {
+        format!("{}.{at}", self.name)
+    }
+
+    /// NULL in a row from outside that has none beside it.
+    fn is_found(&self) -> String {
+        format!("{}.is_found", self.name)
+    }
+
+    fn columns(&self) -> Vec<Expr> {
+        let columns = self.schema.columns().into_iter().enumerate();
+        let columns = columns.map(|(at, column)| Expr::Column(column).alias(self.column(at)));
+        let is_found = lit(true).alias(self.is_found());
+        columns.chain([is_found]).collect()
+    }
+
+    /// An expression of the subquery behind the join, where columns from outside are like others.
+    fn seen(&self, expr: Expr) -> Result<Expr> {
+        let seen = expr.transform_up(|part| match part {
+            Expr::Column(column) => {
+                let name = self.column(self.schema.index_of_column(&column)?);
+                Ok(Transformed::yes(Expr::Column(Column::new_unqualified(
+                    name,
+                ))))
+            }
+            Expr::OuterReferenceColumn(_, column) => Ok(Transformed::yes(Expr::Column(column))),
+            Expr::AggregateFunction(mut call) => {
+                let is_found = Expr::Column(Column::new_unqualified(self.is_found()));
+                call.params.filter = Some(Box::new(match call.params.filter.take() {
+                    Some(filter) => is_found.and(*filter),
+                    None => is_found,
+                }));
+                Ok(Transformed::yes(Expr::AggregateFunction(call)))
+            }
+            part => Ok(Transformed::no(part)),
+        })?;
+        Ok(seen.data)
+    }
+}
+
+/// Whether DataFusion can gather rows by what the condition compares.
+fn is_equality(condition: &Expr) -> bool {
+    let Expr::BinaryExpr(BinaryExpr {
+        left,
+        op: Operator::Eq,
+        right,
+    }) = condition
+    else {
+        return false;
+    };
+    let parts = |own: &Expr, outer: &Expr| !own.contains_outer() && !outer.any_column_refs();
+    parts(left, right) || parts(right, left)
+}
+
+fn has_subquery(condition: &Expr) -> bool {
+    condition
+        .exists(|part| Ok(is_subquery(part)))
+        .unwrap_or(true)
+}

@@ -1,0 +1,200 @@
+//! Subqueries that give one row at most: aggregates over all rows, and values.
+//!
+//! An aggregate without GROUP BY gives a row also where it finds none. DataFusion 55 knows that where the row is a value,
+//! and without HAVING; its joins for EXISTS, IN and the like take it for no row. So these are asked of the value, and so is
+//! HAVING. Nor does it know that a value is NULL where a subquery gives no row.
+
+use std::sync::{Arc, LazyLock};
+
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Column, DFSchema, JoinType, Result};
+use datafusion::logical_expr::expr::{Case, SetQuantifier};
+use datafusion::logical_expr::utils::conjunction;
+use datafusion::logical_expr::{
+    Aggregate, ColumnarValue, Expr, LogicalPlan, Operator, Projection, ReturnFieldArgs,
+    ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Subquery, Volatility, binary_expr,
+};
+
+use super::multi_row_to_aggregate::single;
+use super::null_aware_predicates::{count_copy, keeps_one, unsorted};
+use super::pull_up_correlated_filters::{reads_outer, scalar};
+
+/// An aggregate over all rows that conditions on outer columns let through.
+pub(super) struct OneRow<'a> {
+    /// Of the subquery's first column, as an expression over the aggregate.
+    value: Expr,
+    having: Option<Expr>,
+    plan: &'a Arc<LogicalPlan>,
+    aggregate: &'a Aggregate,
+}
+
+impl<'a> OneRow<'a> {
+    pub fn of(subquery: &'a Arc<LogicalPlan>) -> Option<Self> {
+        let projection = match &**subquery {
+            LogicalPlan::Projection(projection) => Some(projection),
+            _ => None,
+        };
+        let mut plan = projection.map_or(subquery, |projection| &projection.input);
+        let mut conditions = Vec::new();
+        while let LogicalPlan::Filter(filter) = &**plan {
+            conditions.push(filter.predicate.clone());
+            plan = &filter.input;
+        }
+        let LogicalPlan::Aggregate(aggregate) = &**plan else {
+            return None;
+        };
+        if !aggregate.group_expr.is_empty() || !reads_outer(subquery) {
+            return None;
+        }
+        let value = match projection {
+            Some(projection) => projection.expr[0].clone().unalias(),
+            None => Expr::Column(Column::from(aggregate.schema.qualified_field(0))),
+        };
+        Some(Self {
+            value,
+            having: conjunction(conditions),
+            plan,
+            aggregate,
+        })
+    }
+
+    /// Whether HAVING lets the row pass; `None` if there is none.
+    pub fn is_there(&self, schema: &DFSchema, copied: &mut usize) -> Result<Option<Expr>> {
+        let Some(having) = &self.having else {
+            return Ok(None);
+        };
+        let passes = self.seen_outside(having, schema, copied)?;
+        Ok(Some(passes.is_true()))
+    }
+
+    /// How an expression of the query around it compares with the row, or with no row.
+    pub fn compared(
+        &self,
+        expr: Expr,
+        operator: Operator,
+        quantifier: SetQuantifier,
+        schema: &DFSchema,
+        copied: &mut usize,
+    ) -> Result<Expr> {
+        let holds = binary_expr(expr, operator, self.value(schema, copied)?);
+        Ok(match (self.is_there(schema, copied)?, quantifier) {
+            (None, _) => holds,
+            (Some(is_there), SetQuantifier::Any) => is_there.and(holds),
+            (Some(is_there), SetQuantifier::All) => (!is_there).or(holds),
+        })
+    }
+
+    fn value(&self, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+        if self.having.is_some() || self.value.contains_outer() {
+            return self.seen_outside(&self.value, schema, copied);
+        }
+        let value = self.value.clone().alias("_value");
+        let row = Projection::try_new(vec![value], Arc::clone(self.plan))?;
+        scalar(LogicalPlan::Projection(row))
+    }
+
+    /// An expression over the aggregate as one of the query around it, where each column is a subquery.
+    fn seen_outside(&self, expr: &Expr, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+        let seen = expr.clone().transform(|part| match part {
+            Expr::Column(column) => {
+                count_copy(&self.aggregate.input, copied)?;
+                let at = self.aggregate.schema.index_of_column(&column)?;
+                let call = vec![self.aggregate.aggr_expr[at].clone()];
+                let input = Arc::clone(&self.aggregate.input);
+                let row = Aggregate::try_new(input, Vec::new(), call)?;
+                scalar(LogicalPlan::Aggregate(row)).map(Transformed::yes)
+            }
+            Expr::OuterReferenceColumn(_, column) if schema.has_column(&column) => {
+                Ok(Transformed::yes(Expr::Column(column)))
+            }
+            part => Ok(Transformed::no(part)),
+        })?;
+        Ok(seen.data)
+    }
+}
+
+/// The value of a subquery, which is NULL where it gives no row.
+pub(super) fn value(subquery: Subquery, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
+    let plan = &subquery.subquery;
+    let unlimited = match &**plan {
+        LogicalPlan::Limit(limit) if keeps_one(limit) => &limit.input,
+        _ => plan,
+    };
+    if let Some(row) = OneRow::of(unsorted(unlimited)) {
+        let value = row.value(schema, copied)?;
+        return Ok(match row.is_there(schema, copied)? {
+            None => value,
+            Some(is_there) => {
+                let value = vec![(Box::new(is_there), Box::new(value))];
+                Expr::Case(Case::new(None, value, None))
+            }
+        });
+    }
+    if reads_outer(plan) {
+        return single(plan);
+    }
+    let looks_nullable = plan.schema().field(0).is_nullable() && !has_outer_join(plan)?;
+    let may_be_missing = !looks_nullable && !always_gives_row(plan);
+    let value = Expr::ScalarSubquery(subquery);
+    Ok(if may_be_missing {
+        OR_NULL.call(vec![value])
+    } else {
+        value
+    })
+}
+
+/// The optimizer may make an inner one of it, whose columns are never NULL.
+fn has_outer_join(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|node| {
+        Ok(matches!(node, LogicalPlan::Join(join) if join.join_type != JoinType::Inner))
+    })
+}
+
+fn always_gives_row(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::Projection(projection) => always_gives_row(&projection.input),
+        LogicalPlan::Aggregate(aggregate) => aggregate.group_expr.is_empty(),
+        LogicalPlan::EmptyRelation(relation) => relation.produce_one_row,
+        _ => false,
+    }
+}
+
+static OR_NULL: LazyLock<ScalarUDF> = LazyLock::new(|| {
+    ScalarUDF::new_from_impl(OrNull {
+        signature: Signature::any(1, Volatility::Immutable),
+    })
+});
+
+/// Its argument, which the optimizer has to take for one that may be NULL.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct OrNull {
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for OrNull {
+    fn name(&self) -> &str {
+        "or_null"
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
+        Ok(types[0].clone())
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        let field = args.arg_fields[0].as_ref().clone();
+        Ok(field.with_nullable(true).into())
+    }
+
+    fn is_strict(&self) -> bool {
+        true
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        Ok(args.args[0].clone())
+    }
+}

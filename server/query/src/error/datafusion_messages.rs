@@ -1,0 +1,294 @@
+//! Rewrites the text of DataFusion's and Arrow's errors in terms of SQL.
+//!
+//! These libraries report most errors as strings that contain Arrow's type names, Rust's debug output or advice for their own
+//! developers. Known messages get our own wording. In the others, type names are translated and debug output is left out.
+
+use std::iter::once;
+use std::sync::LazyLock;
+
+use regex::{Captures, Regex};
+
+use super::Error;
+use super::name_suggestions::nearest;
+
+/// Patterns of Arrow's types with their SQL names. The first match applies.
+const TYPES: [(&str, &str); 20] = [
+    (r"FixedSizeList\(\d+ x Float32\)", "EMBEDDING"),
+    (
+        r"(?:Fixed[Ss]ize|Large)?List\((?:[^()]|\([^()]*\))*\)",
+        "LIST",
+    ),
+    (r"Struct\((?:[^()]|\([^()]*\))*\)", "ROW"),
+    (r"Utf8View|LargeUtf8|Utf8", "TEXT"),
+    (r"BinaryView|LargeBinary", "BYTES"),
+    (r"U?Int8|Int16", "SMALLINT"),
+    (r"UInt16|Int32", "INT"),
+    (r"UInt32|U?Int64", "BIGINT"),
+    (r"Float(?:16|32)", "FLOAT"),
+    (r"Float64", "DOUBLE"),
+    (r"Decimal(?:32|64|128|256)", "DECIMAL"),
+    (r"Date(?:32|64)", "DATE"),
+    (r"Time(?:32|64)\([^()]*\)", "TIME"),
+    (r"Timestamp\([^(),]*(?:, None)?\)", "TIMESTAMP"),
+    (r"Timestamp\((?:[^()]|\([^()]*\))*\)", "DATETIME"),
+    (r"(?:Interval|Duration)\([^()]*\)", "INTERVAL"),
+    (r"IntervalMonthDayNano", "INTERVAL"),
+    (r"Boolean", "BOOLEAN"),
+    (r"Binary", "BYTES"),
+    (r"Null", "NULL"),
+];
+
+/// Patterns of messages with their replacements. The first match applies.
+const REWORDINGS: [(&str, &str); 13] = [
+    (
+        r"(?s)^Invalid HexStringLiteral (.*)",
+        "invalid hexadecimal string $1",
+    ),
+    (
+        r"(?s)^Cannot cast string ('.*') to value of (.+) type$",
+        "$1 is not a valid $2",
+    ),
+    (
+        r"^Cannot cast to FixedSizeList\((\d+)\): .* has length (\d+)",
+        "a list of $2 numbers is not a valid EMBEDDING($1)",
+    ),
+    (
+        r"^Cannot infer common argument type for (?:\w+ )*?operation (.+)",
+        "operator does not exist: $1",
+    ),
+    (
+        r"^Cannot coerce arithmetic expression (.+) to valid types",
+        "operator does not exist: $1",
+    ),
+    (
+        r"^Cannot get result type for \w+ operation ([^:]+):",
+        "operator does not exist: $1",
+    ),
+    (
+        r"^Cannot create filter with non-boolean predicate .* returning (.+)",
+        "a condition must be BOOLEAN, not $1",
+    ),
+    (
+        r#"column "(.+?)" must appear in the GROUP BY clause"#,
+        "column `$1` must appear in GROUP BY or be used in an aggregate function",
+    ),
+    (
+        r"^Inconsistent metadata across values list",
+        "the rows of VALUES have different types in one column",
+    ),
+    (
+        r"(?s)regex parse error:.*\nerror: ([^\n]+)",
+        "invalid regular expression: $1",
+    ),
+    (
+        r"CompiledTooBig|Compiled regex exceeds size limit",
+        "invalid regular expression: it is too large",
+    ),
+    (
+        r"(?s)^Regular expression did not compile: (.*)",
+        "invalid regular expression: '$1'",
+    ),
+    (
+        r"(?s)No function matches the given name and argument types '(\w+)\((.*?)\)'\.",
+        "function $1($2) does not exist: check the number and types of its arguments",
+    ),
+];
+
+/// Patterns of what DataFusion does not implement, each with what we call it and a hint.
+const UNSUPPORTED: [(&str, &str, Option<&str>); 10] = [
+    (
+        r"logical expression OuterReferenceColumn",
+        "this use of an outer column in a LATERAL or correlated subquery",
+        Some(
+            "for the first rows of each group, filter on row_number() OVER (PARTITION BY … ORDER BY …)",
+        ),
+    ),
+    (
+        r"logical expression (?:Window|Aggregate)Function",
+        "a window or aggregate function in this clause",
+        Some("compute it in a subquery, and use its column here"),
+    ),
+    (
+        r"logical expression ",
+        "this expression in this clause",
+        None,
+    ),
+    (
+        r"operator 'AtArrow'",
+        "the operator @> on these types",
+        Some("read values from JSON with -> and ->>"),
+    ),
+    (
+        r"operator 'ArrowAt'",
+        "the operator <@ on these types",
+        Some("read values from JSON with -> and ->>"),
+    ),
+    (
+        r"(?i)binary operator '\w+'|unary operator \w+",
+        "this operator",
+        None,
+    ),
+    (
+        r"(?i)^Unsupported SQL type (vector\S*)",
+        "the type $1",
+        Some("write EMBEDDING(n), or leave the cast out"),
+    ),
+    (
+        r"(?i)^Unsupported SQL type (jsonb)",
+        "the type $1",
+        Some("write JSON"),
+    ),
+    (r"^Unsupported SQL type (.+)", "the type $1", None),
+    (r"^Unsupported CAST from (.+)", "a cast from $1", None),
+];
+
+fn compiled(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("the patterns of this file are valid")
+}
+
+/// The first of `patterns` that matches: its position, and `replacement` of that position with the captures filled in.
+fn first_match(
+    patterns: &[Regex],
+    message: &str,
+    replacement: impl Fn(usize) -> &'static str,
+) -> Option<(usize, String)> {
+    patterns.iter().enumerate().find_map(|(index, pattern)| {
+        let mut text = String::new();
+        pattern
+            .captures(message)?
+            .expand(replacement(index), &mut text);
+        Some((index, text))
+    })
+}
+
+/// Our wording of a message that we know.
+pub(super) fn reworded(message: &str) -> Option<String> {
+    static PATTERNS: LazyLock<[Regex; REWORDINGS.len()]> =
+        LazyLock::new(|| REWORDINGS.map(|(pattern, _)| compiled(pattern)));
+    let (_, text) = first_match(&*PATTERNS, message, |index| REWORDINGS[index].1)?;
+    Some(with_sql_types(&text))
+}
+
+/// Any message in our form: lower case, without a full stop and without internals.
+pub(super) fn plain(message: &str) -> String {
+    static PREFIXES: LazyLock<Regex> = LazyLock::new(|| {
+        compiled(
+            r"^(?:(?:Error during planning|(?:Execution|Internal|Arrow|Schema|External) error): )+",
+        )
+    });
+    // A struct in debug output, a path of Rust, or the request to report a bug. Quoted values are skipped.
+    static INTERNALS: LazyLock<Regex> = LazyLock::new(|| {
+        compiled(r"\B'[^']*'|(\b[A-Z]\w*(?:\(\w+)* \{ \w+: |\b\w+::\w+::|DataFusion)")
+    });
+    let message =
+        reworded(message).unwrap_or_else(|| with_sql_types(&PREFIXES.replace(message, "")));
+    let internals = INTERNALS
+        .captures_iter(&message)
+        .find_map(|found| found.get(1));
+    let message = match internals {
+        Some(internals) => format!("{}…", &message[..internals.start()]),
+        None => message,
+    };
+    lower_first(message.trim().trim_end_matches('.'))
+}
+
+/// The error for a message of DataFusion's planner.
+pub(super) fn invalid_query(message: &str) -> Error {
+    static UNKNOWN_FUNCTION: LazyLock<Regex> =
+        LazyLock::new(|| compiled(r"(?s)^Invalid function '(.*)'\.\nDid you mean '(.*)'\?"));
+    match UNKNOWN_FUNCTION.captures(message) {
+        // DataFusion suggests the closest name, however far it is.
+        Some(names) => Error::FunctionNotFound {
+            name: names[1].to_owned(),
+            suggestion: nearest(&names[1], once(names[2].to_owned())),
+        },
+        None => Error::Plan {
+            message: plain(message),
+        },
+    }
+}
+
+/// The error for something that DataFusion does not implement.
+pub(super) fn unsupported(message: &str) -> Error {
+    static PATTERNS: LazyLock<[Regex; UNSUPPORTED.len()]> =
+        LazyLock::new(|| UNSUPPORTED.map(|(pattern, ..)| compiled(pattern)));
+    static VERDICT: LazyLock<Regex> = LazyLock::new(|| {
+        compiled(
+            r"^[Uu]nsupported:? | (?:is |are )?not (?:yet )?(?:supported|implemented)(?: yet)?$",
+        )
+    });
+    if let Some((index, what)) = first_match(&*PATTERNS, message, |index| UNSUPPORTED[index].1) {
+        return Error::Unsupported {
+            what: with_sql_types(&what),
+            hint: UNSUPPORTED[index].2.map(str::to_owned),
+        };
+    }
+    let message = plain(message);
+    match VERDICT.replace(&message, "") {
+        what if what != message => Error::unsupported(what),
+        // A whole sentence, such as "the delimiter must be a string literal".
+        _ => Error::Unsupported {
+            what: "this query".to_owned(),
+            hint: Some(message.clone()),
+        },
+    }
+}
+
+/// Translates Arrow's type names, and writes a literal such as `Int64(1)` as `1`. Values in single quotes stay as they are.
+fn with_sql_types(message: &str) -> String {
+    static LITERALS: LazyLock<Regex> =
+        LazyLock::new(|| compiled(r#"\B'[^']*'|\b(?:U?Int\d+|Float\d+|Utf8|Boolean)\(([^()]*)\)"#));
+    static NAMES: LazyLock<Regex> = LazyLock::new(|| {
+        let types = TYPES.map(|(pattern, _)| format!("({pattern})")).join("|");
+        compiled(&format!(r"\B'[^']*'|\b(?:{types})(\w*)"))
+    });
+    let message = LITERALS.replace_all(message, |found: &Captures<'_>| {
+        found
+            .get(1)
+            .map_or(&found[0], |value| value.as_str())
+            .to_owned()
+    });
+    let message = NAMES.replace_all(&message, |found: &Captures<'_>| {
+        let is_whole_word = found
+            .get(TYPES.len() + 1)
+            .is_some_and(|rest| rest.is_empty());
+        let index = (0..TYPES.len()).find(|index| is_whole_word && found.get(index + 1).is_some());
+        index.map_or(&found[0], |index| TYPES[index].1).to_owned()
+    });
+    message.into_owned()
+}
+
+fn lower_first(message: &str) -> String {
+    let mut characters = message.chars();
+    match (characters.next(), characters.clone().next()) {
+        (Some(first), Some(second)) if first.is_uppercase() && !second.is_uppercase() => {
+            first.to_lowercase().chain(characters).collect()
+        }
+        _ => message.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn types_are_translated_but_values_are_not() {
+        assert_eq!(
+            plain("Cannot cast string 'Int32 a::b::c' to value of Int32 type"),
+            "'Int32 a::b::c' is not a valid INT"
+        );
+        assert_eq!(
+            plain("Can't add Timestamp(µs) to List(Int64) in Nullable + Int64(1)."),
+            "can't add TIMESTAMP to LIST in Nullable + 1"
+        );
+    }
+
+    #[test]
+    fn debug_output_of_an_unknown_message_is_left_out() {
+        assert_eq!(
+            plain(r#"Execution error: No rule for Column { name: "a" }"#),
+            "no rule for …"
+        );
+    }
+}

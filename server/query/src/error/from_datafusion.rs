@@ -1,0 +1,213 @@
+//! DataFusion's errors as KalamDB tells them.
+
+use arrow::error::ArrowError;
+use datafusion::common::error::GenericError;
+use datafusion::common::{DataFusionError, SchemaError};
+use datafusion::execution::context::SessionState;
+use kalam_dialect::Error as DialectError;
+
+use super::Error;
+use super::datafusion_messages::{self, plain};
+use super::name_suggestions::nearest;
+
+/// An error of planning.
+pub(crate) fn told(error: DataFusionError, state: &SessionState) -> Error {
+    tell(error, state, Phase::Planning)
+}
+
+/// An error of planning after names and types were found right.
+pub(crate) fn told_optimizing(error: DataFusionError, state: &SessionState) -> Error {
+    tell(error, state, Phase::Optimizing)
+}
+
+/// An error of a query that ran.
+pub(crate) fn told_running(error: DataFusionError, state: &SessionState) -> Error {
+    tell(error, state, Phase::Running)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Planning,
+    Optimizing,
+    Running,
+}
+
+fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
+    match error {
+        DataFusionError::Context(_, inner) | DataFusionError::Diagnostic(_, inner) => {
+            tell(*inner, state, phase)
+        }
+        DataFusionError::Shared(shared) => match std::sync::Arc::try_unwrap(shared) {
+            Ok(inner) => tell(inner, state, phase),
+            Err(shared) => tell_by_reference(&shared, state, phase),
+        },
+        DataFusionError::Collection(errors) => match errors.into_iter().next() {
+            Some(first) => tell(first, state, phase),
+            None => Error::internal("an empty collection of errors"),
+        },
+        DataFusionError::External(inner) => match from_dialect(inner).downcast::<Error>() {
+            Ok(own) => *own,
+            Err(other) => match other.downcast::<DataFusionError>() {
+                Ok(inner) => tell(*inner, state, phase),
+                Err(other) => external(&*other),
+            },
+        },
+        DataFusionError::ArrowError(inner, _) => match *inner {
+            ArrowError::ExternalError(inner) => {
+                tell(DataFusionError::External(inner), state, phase)
+            }
+            ArrowError::MemoryError(_) => memory(state),
+            other => Error::Execution {
+                message: arrow_message(&other),
+            },
+        },
+        // The join of a subquery has lost it.
+        DataFusionError::SchemaError(..) if phase == Phase::Optimizing => unsupported_subquery(),
+        DataFusionError::SchemaError(error, _) => schema_error(*error),
+        DataFusionError::SQL(error, _) => Error::Plan {
+            message: error.to_string(),
+        },
+        DataFusionError::Plan(message) if message.starts_with("Correlated scalar subquery") => {
+            unsupported_subquery()
+        }
+        DataFusionError::Plan(message) | DataFusionError::Configuration(message) => {
+            datafusion_messages::invalid_query(&message)
+        }
+        DataFusionError::Execution(message) => Error::Execution {
+            message: plain(&message),
+        },
+        DataFusionError::NotImplemented(message) => unsupported(&message),
+        DataFusionError::ResourcesExhausted(_) => memory(state),
+        // The message may hold literals of the query.
+        DataFusionError::Internal(_) => {
+            tracing::warn!("DataFusion could not handle a query");
+            match phase {
+                Phase::Planning | Phase::Optimizing => Error::Plan {
+                    message: "the planner cannot handle this query".to_owned(),
+                },
+                Phase::Running => Error::Execution {
+                    message: "the query could not be evaluated".to_owned(),
+                },
+            }
+        }
+        other => Error::foreign(other),
+    }
+}
+
+/// For an error that several partitions share.
+fn tell_by_reference(error: &DataFusionError, state: &SessionState, phase: Phase) -> Error {
+    match error.find_root() {
+        DataFusionError::ResourcesExhausted(_) => memory(state),
+        DataFusionError::ArrowError(inner, _) => Error::Execution {
+            message: arrow_message(inner),
+        },
+        DataFusionError::Execution(message) => Error::Execution {
+            message: plain(message),
+        },
+        DataFusionError::Plan(message) => datafusion_messages::invalid_query(message),
+        DataFusionError::NotImplemented(message) => unsupported(message),
+        DataFusionError::Internal(_) => {
+            tell(DataFusionError::Internal(String::new()), state, phase)
+        }
+        DataFusionError::External(inner) => {
+            let converted = inner
+                .downcast_ref::<DialectError>()
+                .cloned()
+                .map(Error::from);
+            match converted.as_ref().or_else(|| inner.downcast_ref::<Error>()) {
+                Some(Error::Sql(own)) => Error::Sql(own.clone()),
+                Some(own) => Error::Shared {
+                    code: own.code(),
+                    message: own.to_string(),
+                },
+                None => external(&**inner),
+            }
+        }
+        other => Error::foreign(other),
+    }
+}
+
+/// Converts a boxed error of the dialect to this crate's error, and returns any other error unchanged.
+fn from_dialect(error: GenericError) -> GenericError {
+    match error.downcast::<DialectError>() {
+        Ok(dialect) => Box::new(Error::from(*dialect)),
+        Err(other) => other,
+    }
+}
+
+fn unsupported(message: &str) -> Error {
+    // So DataFusion writes any subquery for which it has found no join.
+    if message.contains("<subquery>") {
+        return unsupported_subquery();
+    }
+    if message.contains("retract_batch") {
+        return Error::unsupported(
+            "this aggregate over a window frame that begins anywhere but at the first row",
+        );
+    }
+    datafusion_messages::unsupported(message)
+}
+
+/// An error of another library that DataFusion has passed on. Those of regular expressions are the user's.
+fn external(error: &(dyn std::error::Error + Send + Sync)) -> Error {
+    match datafusion_messages::reworded(&error.to_string()) {
+        Some(message) => Error::Execution { message },
+        None => Error::foreign(error),
+    }
+}
+
+fn unsupported_subquery() -> Error {
+    Error::unsupported(
+        "a subquery in this place, or one that compares columns from outside of it like this,",
+    )
+}
+
+fn memory(state: &SessionState) -> Error {
+    use datafusion::execution::memory_pool::MemoryLimit;
+    let bytes_max = match state.runtime_env().memory_pool.memory_limit() {
+        MemoryLimit::Finite(bytes) => bytes as u64,
+        _ => u64::MAX,
+    };
+    Error::QueryMemory { bytes_max }
+}
+
+fn arrow_message(error: &ArrowError) -> String {
+    match error {
+        ArrowError::DivideByZero => "division by zero".to_owned(),
+        ArrowError::ArithmeticOverflow(_) => "arithmetic overflow".to_owned(),
+        ArrowError::CastError(message)
+        | ArrowError::ParseError(message)
+        | ArrowError::ComputeError(message)
+        | ArrowError::InvalidArgumentError(message) => plain(message),
+        other => plain(&other.to_string()),
+    }
+}
+
+fn schema_error(error: SchemaError) -> Error {
+    match error {
+        SchemaError::FieldNotFound {
+            field,
+            valid_fields,
+        } => {
+            let names = valid_fields.iter().map(|field| field.name.clone());
+            let suggestion = nearest(&field.name, names);
+            match field
+                .relation
+                .as_ref()
+                .or_else(|| valid_fields.first().and_then(|f| f.relation.as_ref()))
+            {
+                Some(relation) => Error::ColumnNotFound {
+                    column: field.name.clone(),
+                    table: relation.to_string(),
+                    suggestion,
+                },
+                None => Error::Plan {
+                    message: format!("column not found: `{}`", field.name),
+                },
+            }
+        }
+        other => Error::Plan {
+            message: plain(&other.to_string()),
+        },
+    }
+}

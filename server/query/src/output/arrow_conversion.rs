@@ -1,0 +1,165 @@
+//! Values to Arrow and back, for results and literals.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{DataType as ArrowType, Field as ArrowField, Schema, SchemaRef, TimeUnit};
+use datafusion::common::ScalarValue;
+use kalam_dialect::{scalar_of, wire_type};
+use kalam_link_core::value::FieldFlag;
+use kalam_link_core::{DataType, Field, Value};
+use kalam_model::ColumnDef;
+use kalam_store::arrow_types::{arrow_type, typed_field};
+use kalam_store::arrow_values::cell_reader;
+
+use super::json_encoding::{self, KEY_KEY};
+use crate::error::Error;
+
+/// The rows of `batch` as values of the types that `fields` name.
+pub(crate) fn rows_of(fields: &[Field], batch: &RecordBatch) -> Result<Vec<Vec<Value>>, Error> {
+    let mut rows = vec![Vec::with_capacity(fields.len()); batch.num_rows()];
+    for (field, column) in fields.iter().zip(batch.columns()) {
+        let read = reader(field.data_type, column)?;
+        for (index, row) in rows.iter_mut().enumerate() {
+            row.push(read(index)?);
+        }
+    }
+    Ok(rows)
+}
+
+/// Memory that a row of values takes.
+pub(crate) fn row_bytes(row: &[Value]) -> usize {
+    let cells = row
+        .iter()
+        .map(|cell| size_of::<Value>() + cell.heap_bytes());
+    size_of::<Vec<Value>>() + cells.sum::<usize>()
+}
+
+/// Reads one cell of a column.
+type CellReader = Box<dyn Fn(usize) -> Result<Value, Error>>;
+
+fn reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, Error> {
+    let own = arrow_type(data_type);
+    let text_like = matches!(data_type, DataType::Text | DataType::Json | DataType::Uuid);
+    let read = if *column.data_type() == own {
+        typed_reader(data_type, column)
+    } else if text_like && !is_text(column.data_type()) {
+        encoded_reader(data_type, column)?
+    } else {
+        let exact = CastOptions {
+            safe: false,
+            ..CastOptions::default()
+        };
+        let cast = cast_with_options(column, &own, &exact).map_err(|error| Error::Execution {
+            message: error.to_string(),
+        })?;
+        typed_reader(data_type, &cast)
+    };
+    let nulls = column.logical_nulls();
+    Ok(Box::new(move |row| match &nulls {
+        Some(nulls) if nulls.is_null(row) => Ok(Value::Null),
+        _ => read(row),
+    }))
+}
+
+fn is_text(arrow: &ArrowType) -> bool {
+    match arrow {
+        ArrowType::Utf8 | ArrowType::LargeUtf8 | ArrowType::Utf8View | ArrowType::Null => true,
+        ArrowType::Dictionary(_, values) => is_text(values),
+        _ => false,
+    }
+}
+
+/// Lists, structs, maps and intervals: their form on the wire.
+fn encoded_reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, Error> {
+    let write = json_encoding::writer(column)?;
+    Ok(Box::new(move |row| {
+        let mut cell = Vec::new();
+        write(row, &mut cell);
+        let json = String::from_utf8(cell).expect("cells are UTF-8");
+        if data_type == DataType::Json {
+            return Ok(Value::Json(json));
+        }
+        Ok(Value::Text(json.trim_matches('"').to_owned()))
+    }))
+}
+
+fn typed_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
+    let read = cell_reader(data_type, column);
+    Box::new(move |row| {
+        read(row).map_err(|error| Error::Execution {
+            message: error.to_string(),
+        })
+    })
+}
+
+/// `value`, which the planner computed, as it stands in `column`. What the planner takes for JSON may be any text.
+pub(crate) fn coerce_computed(value: Value, column: &ColumnDef) -> Result<Value, kalam_sql::Error> {
+    match value {
+        Value::Json(text) if column.data_type == DataType::Json => {
+            kalam_sql::coerce(Value::Text(text), column)
+        }
+        other => kalam_sql::coerce(other, column),
+    }
+}
+
+/// An Arrow field for a column of a result.
+pub(crate) fn arrow_field(field: &Field) -> ArrowField {
+    let nullable = !field.flags.contains(&FieldFlag::NotNull);
+    let mut arrow = typed_field(&field.name, field.data_type, nullable);
+    if field.flags.contains(&FieldFlag::PrimaryKey) {
+        arrow
+            .metadata_mut()
+            .insert(KEY_KEY.to_owned(), String::new());
+    }
+    arrow
+}
+
+/// Rows of values as one batch, for answers in Arrow of statements that were not planned.
+pub(crate) fn batch_of(
+    fields: &[Field],
+    rows: &[Vec<Value>],
+) -> Result<(SchemaRef, RecordBatch), Error> {
+    let schema = Arc::new(Schema::new(
+        fields.iter().map(arrow_field).collect::<Vec<_>>(),
+    ));
+    let mut columns = Vec::with_capacity(fields.len());
+    for (index, field) in fields.iter().enumerate() {
+        let own = arrow_type(field.data_type);
+        let column = if rows.is_empty() {
+            arrow::array::new_empty_array(&own)
+        } else {
+            let scalars = rows
+                .iter()
+                .map(|row| scalar_of(row.get(index).unwrap_or(&Value::Null), field.data_type));
+            ScalarValue::iter_to_array(scalars).map_err(Error::foreign)?
+        };
+        columns.push(column);
+    }
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.len()));
+    let batch = RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)
+        .map_err(Error::foreign)?;
+    Ok((schema, batch))
+}
+
+/// The type of a parameter or literal that the planner inferred, if KalamDB has it.
+pub(crate) fn own_type(field: &ArrowField) -> Option<DataType> {
+    match field.data_type() {
+        ArrowType::Null => None,
+        ArrowType::Timestamp(
+            TimeUnit::Second | TimeUnit::Millisecond | TimeUnit::Nanosecond,
+            _,
+        ) => None,
+        _ => Some(wire_type(field)).filter(|own| arrow_type(*own) == *field.data_type()),
+    }
+}
+
+/// DataFusion's literal as a value of `data_type`; `None` if it is NULL or of another type.
+pub(crate) fn value_of(scalar: &ScalarValue, data_type: DataType) -> Option<Value> {
+    if scalar.is_null() || scalar.data_type() != arrow_type(data_type) {
+        return None;
+    }
+    let array = scalar.to_array().ok()?;
+    typed_reader(data_type, &array)(0).ok()
+}

@@ -1,0 +1,642 @@
+//! Plans queries with DataFusion for one caller and runs them as streams of batches.
+//!
+//! A query is planned on a thread of its own with a large stack and runs as a task that ends when its stream is dropped.
+//! It is gated twice: the syntax tree by the parser's allow-list, the plan by [`SQLOptions`].
+
+mod datafusion_session;
+mod filter_pushdown;
+mod name_scope;
+mod parallelize_scans;
+mod parameters;
+mod plan_cache;
+mod statement_functions;
+mod table_provider;
+mod table_scan;
+mod tie_breaking;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::{Schema, SchemaRef};
+use datafusion::common::{Column, DFSchemaRef, Result as PlanResult};
+use datafusion::execution::context::{SQLOptions, SessionState, TaskContext};
+use datafusion::execution::memory_pool::MemoryReservation;
+use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
+use datafusion::physical_plan::{ExecutionPlan, execute_stream};
+use datafusion::sql::sqlparser::ast;
+use futures::{Stream, StreamExt as _};
+use kalam_dialect::{BATCH_ROWS, Receiver, cancellation, memory, narrower_batch, parameters};
+use kalam_engine::Engine;
+use kalam_link_core::{Field, Value};
+use kalam_model::{Caller, Namespace, Row, Timestamp};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::Sleep;
+use tokio_util::sync::DropGuard;
+
+use crate::context::read_view::Moment;
+use crate::context::running_queries::{Registration, RunningQueries};
+use crate::context::server_facts::ServerFacts;
+use crate::context::statement_context::StatementContext;
+use crate::error::Error;
+use crate::error::from_datafusion::{told_optimizing, told_running};
+use crate::limits::Limits;
+use crate::output::{arrow_conversion, json_encoding};
+use crate::system;
+use datafusion_session::QueryEngine;
+use name_scope::World;
+use plan_cache::PlanCache;
+
+/// Batches that wait for a slow reader.
+const BATCHES_QUEUED: usize = 2;
+
+/// Time of a query together with that which its reader takes. Until its end it holds memory that all queries share, and a
+/// snapshot that keeps the database from giving up old rows.
+const STREAM_TIME_MAX: Duration = Duration::from_hours(1);
+
+/// Batches of a running query. Dropping it cancels the query.
+pub(crate) type BatchStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, Error>> + Send>>;
+
+/// A query that runs.
+pub(crate) struct Selection {
+    /// Columns as the wire names them.
+    pub fields: Vec<Field>,
+    pub schema: SchemaRef,
+    /// Fails when the query has worked for as long as a statement may. Who gathers it limits its size; who passes it on
+    /// need not.
+    pub stream: BatchStream,
+}
+
+/// The whole result of a query.
+pub(crate) struct Gathered {
+    pub fields: Vec<Field>,
+    /// Values, one for each field.
+    pub rows: Vec<Vec<Value>>,
+    /// Counts the rows as memory of the queries. To be kept as long as they are.
+    pub memory: MemoryReservation,
+}
+
+/// How EXPLAIN runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ExplainMode {
+    Plan,
+    Verbose,
+    Analyze,
+    AnalyzeVerbose,
+}
+
+/// What a query is planned for.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Rows(Receiver),
+    Explanation(ExplainMode),
+}
+
+/// Plans and runs queries. DataFusion is started by the first one.
+#[derive(Clone)]
+pub(crate) struct Planner {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    engine: Arc<Engine>,
+    limits: Limits,
+    facts: ServerFacts,
+    plans: PlanCache,
+    queries: Arc<RunningQueries>,
+    started: Mutex<Option<Arc<QueryEngine>>>,
+}
+
+impl Planner {
+    pub fn new(engine: Arc<Engine>, limits: Limits, facts: ServerFacts) -> Self {
+        Self {
+            shared: Arc::new(Shared {
+                plans: PlanCache::new(limits.plan_cache_bytes),
+                queries: Arc::new(RunningQueries::new()),
+                engine,
+                limits,
+                facts,
+                started: Mutex::new(None),
+            }),
+        }
+    }
+
+    /// Lets administrators subscribe to `system.*`.
+    pub fn serve_system_tables(&self) {
+        // Live queries belong to the engine, which this holds.
+        let shared = Arc::downgrade(&self.shared);
+        let read = move |name: &str, now| {
+            let shared = shared
+                .upgrade()
+                .ok_or(Error::Engine(kalam_engine::Error::ShuttingDown));
+            shared
+                .and_then(|shared| shared.system_rows(name, now))
+                .map_err(|error| error.to_server_error())
+        };
+        self.shared
+            .engine
+            .live()
+            .serve(system::live_query_source::tables(), Box::new(read))
+            .expect("system tables have valid names");
+    }
+
+    pub async fn select(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+    ) -> Result<Selection, Error> {
+        self.run(caller, query, context, Wanted::Rows(Receiver::Client))
+            .await
+    }
+
+    pub async fn explain(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        mode: ExplainMode,
+        context: &StatementContext,
+    ) -> Result<Selection, Error> {
+        self.run(caller, query, context, Wanted::Explanation(mode))
+            .await
+    }
+
+    /// The whole result as values.
+    pub async fn rows(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+    ) -> Result<Gathered, Error> {
+        let Selection {
+            fields, mut stream, ..
+        } = self
+            .run(caller, query, context, Wanted::Rows(Receiver::Statement))
+            .await?;
+        let memory = self.reservation()?;
+        let mut rows = Vec::new();
+        while let Some(batch) = stream.next().await {
+            for part in json_encoding::parts(batch?)? {
+                let more = arrow_conversion::rows_of(&fields, &part)?;
+                let bytes = more
+                    .iter()
+                    .map(|row| arrow_conversion::row_bytes(row))
+                    .sum();
+                memory.try_grow(bytes).map_err(|_| self.out_of_memory())?;
+                rows.extend(more);
+            }
+        }
+        Ok(Gathered {
+            fields,
+            rows,
+            memory,
+        })
+    }
+
+    /// Memory for what a query gave, in the pool that all queries share.
+    pub fn reservation(&self) -> Result<MemoryReservation, Error> {
+        Ok(self.shared.query_engine()?.reservation())
+    }
+
+    pub fn queries(&self) -> &RunningQueries {
+        &self.shared.queries
+    }
+
+    pub fn out_of_memory(&self) -> Error {
+        self.shared.out_of_memory()
+    }
+
+    /// The columns of a query, which is planned but not run.
+    pub async fn fields(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+    ) -> Result<Vec<Field>, Error> {
+        Ok(self
+            .plan(caller, query, context, Wanted::Rows(Receiver::Client))
+            .await?
+            .fields)
+    }
+
+    /// The same as they stand in the query: each with the table that it comes from.
+    pub async fn columns(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+    ) -> Result<Vec<Column>, Error> {
+        let planned = self
+            .plan(caller, query, context, Wanted::Rows(Receiver::Client))
+            .await?;
+        Ok(planned.logical.columns())
+    }
+
+    async fn run(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+        wanted: Wanted,
+    ) -> Result<Selection, Error> {
+        let Planned {
+            fields,
+            logical: _,
+            schema,
+            plan,
+            task,
+            state,
+            constants,
+            handle,
+            registration,
+        } = self.plan(caller, query, context, wanted).await?;
+        let limit_ms = self.shared.limits.statement_timeout_ms;
+        let (sender, receiver) = mpsc::channel(BATCHES_QUEUED);
+        let time_max = STREAM_TIME_MAX.max(Duration::from_millis(limit_ms));
+        let token = registration.token.clone();
+        let cancel = token.clone().drop_guard();
+        let running = handle.spawn(async move {
+            // Some operators run in tasks of their own, which must not outlive this one.
+            let _cancel = token.clone().drop_guard();
+            let running = within(time_max, run_to_end(plan, task, state, sender, limit_ms));
+            let end = token.run_until_cancelled(running).await;
+            drop(constants);
+            end.unwrap_or(Err(Error::Killed))
+        });
+        let deadline = tokio::time::sleep_until(context.deadline.into());
+        let stream = Running {
+            batches: receiver,
+            running: AbortOnDrop(running),
+            cancel: Some(cancel),
+            deadline: Box::pin(deadline),
+            handed_over: None,
+            limit_ms,
+            ended: false,
+        };
+        Ok(Selection {
+            fields,
+            schema,
+            stream: Box::pin(stream),
+        })
+    }
+
+    async fn plan(
+        &self,
+        caller: &Caller,
+        query: &ast::Query,
+        context: &StatementContext,
+        wanted: Wanted,
+    ) -> Result<Planned, Error> {
+        let engine = self.shared.query_engine()?;
+        let handle = engine.handle();
+        let node = self.shared.engine.snowflakes().node();
+        let registration = Arc::new(self.shared.queries.register(node, caller, context));
+        let token = registration.token.clone();
+        let work = Work {
+            registration,
+            shared: Arc::clone(&self.shared),
+            engine,
+            handle: handle.clone(),
+            caller: caller.clone(),
+            query: query.clone(),
+            context: context.clone(),
+            wanted,
+        };
+        let mut planning = AbortOnDrop(handle.spawn_blocking(move || work.plan()));
+        let cancel = token.clone().drop_guard();
+        let planning = token.run_until_cancelled(&mut planning.0);
+        let planned = match tokio::time::timeout_at(context.deadline.into(), planning).await {
+            Ok(Some(Ok(planned))) => planned,
+            Ok(Some(Err(_))) => Err(Error::internal("planning broke down")),
+            Ok(None) => Err(Error::Killed),
+            Err(_) => Err(self.shared.timeout()),
+        }?;
+        cancel.disarm();
+        Ok(planned)
+    }
+}
+
+impl Shared {
+    fn query_engine(&self) -> Result<Arc<QueryEngine>, Error> {
+        let mut started = self.started.lock();
+        if let Some(engine) = &*started {
+            return Ok(Arc::clone(engine));
+        }
+        let engine = Arc::new(QueryEngine::start(&self.limits, Arc::clone(&self.queries))?);
+        *started = Some(Arc::clone(&engine));
+        Ok(engine)
+    }
+
+    fn system_rows(&self, name: &str, now: Timestamp) -> Result<Vec<Row>, Error> {
+        let context = StatementContext {
+            namespace: Namespace::default_namespace(),
+            sql: String::new(),
+            x_request_id: None,
+            params: Vec::new(),
+            rounded: None,
+            now,
+            moment: Moment::now(&self.engine),
+            deadline: Instant::now() + Duration::from_millis(self.limits.statement_timeout_ms),
+        };
+        let engine = self.query_engine()?;
+        let caller = system::live_query_source::reader();
+        let state = engine.session(self.engine.permits(), &caller, &context);
+        let (rows, _counted) = memory::with_constants(engine.reservation(), || {
+            let world = World::new(
+                &self.engine,
+                &self.facts,
+                &self.plans,
+                &caller,
+                &context,
+                &state,
+            );
+            world.with_system_context(|context| system::live_query_source::rows(context, name))
+        });
+        rows
+    }
+
+    fn timeout(&self) -> Error {
+        Error::Timeout {
+            limit_ms: self.limits.statement_timeout_ms,
+        }
+    }
+
+    fn out_of_memory(&self) -> Error {
+        Error::QueryMemory {
+            bytes_max: self.limits.query_memory_bytes,
+        }
+    }
+}
+
+/// A query that can be run.
+struct Planned {
+    fields: Vec<Field>,
+    logical: DFSchemaRef,
+    schema: SchemaRef,
+    plan: Arc<dyn ExecutionPlan>,
+    task: Arc<TaskContext>,
+    state: SessionState,
+    /// What the plan's constants take.
+    constants: Option<MemoryReservation>,
+    handle: Handle,
+    registration: Arc<Registration>,
+}
+
+/// Everything that planning needs, on its way to another thread.
+struct Work {
+    shared: Arc<Shared>,
+    /// Kept, so that the threads are there as long as their work.
+    engine: Arc<QueryEngine>,
+    handle: Handle,
+    caller: Caller,
+    query: ast::Query,
+    context: StatementContext,
+    wanted: Wanted,
+    registration: Arc<Registration>,
+}
+
+impl Work {
+    fn plan(self) -> Result<Planned, Error> {
+        let shared = Arc::clone(&self.shared);
+        let memory = self.engine.reservation();
+        let token = self.registration.token.clone();
+        let plan = || cancellation::scope(&token, || self.plan_uncounted());
+        let (planned, constants) = memory::with_constants(memory, plan);
+        let constants = constants.map_err(|_| shared.out_of_memory())?;
+        Ok(Planned {
+            constants: Some(constants),
+            ..planned?
+        })
+    }
+
+    fn plan_uncounted(self) -> Result<Planned, Error> {
+        let mut state =
+            self.engine
+                .session(self.shared.engine.permits(), &self.caller, &self.context);
+        let handle = cancellation::CancellationHandle {
+            token: self.registration.token.clone(),
+            guard: Arc::clone(&self.registration) as _,
+        };
+        state.config_mut().set_extension(Arc::new(handle));
+        let shared = &self.shared;
+        let world = World::new(
+            &shared.engine,
+            &shared.facts,
+            &shared.plans,
+            &self.caller,
+            &self.context,
+            &state,
+        );
+        let plan = self.logical(&world)?;
+        SQLOptions::new()
+            .with_allow_ddl(false)
+            .with_allow_dml(false)
+            .with_allow_statements(false)
+            .verify_plan(&plan)
+            .map_err(|error| world.told(error))?;
+        self.check_deadline()?;
+        let (physical, task) = self
+            .physical(&plan, &state)
+            .map_err(|error| told_optimizing(error, &state))?;
+        drop(world);
+        let schema = described(&plan, &physical);
+        Ok(Planned {
+            fields: json_encoding::fields_of(&schema),
+            logical: Arc::clone(plan.schema()),
+            schema,
+            plan: physical,
+            task,
+            state,
+            constants: None,
+            handle: self.handle,
+            registration: self.registration,
+        })
+    }
+
+    fn physical(
+        &self,
+        plan: &LogicalPlan,
+        state: &SessionState,
+    ) -> PlanResult<(Arc<dyn ExecutionPlan>, Arc<TaskContext>)> {
+        let plan = state.optimize(plan)?;
+        let planned = |state: &SessionState| {
+            let planner = state.query_planner();
+            self.handle
+                .block_on(planner.create_physical_plan(&plan, state))
+        };
+        let physical = planned(state)?;
+        let Some(rows) = narrower_batch(&physical, BATCH_ROWS)? else {
+            return Ok((physical, state.task_ctx()));
+        };
+        drop(physical);
+        let mut state = state.clone();
+        *state.config_mut() = state.config().clone().with_batch_size(rows);
+        Ok((planned(&state)?, state.task_ctx()))
+    }
+
+    fn logical(&self, world: &World<'_>) -> Result<LogicalPlan, Error> {
+        let used = parameters(&self.query)?;
+        if used > self.context.params.len() {
+            return Err(kalam_sql::Error::MissingParameter {
+                index: self.context.params.len() + 1,
+            }
+            .into());
+        }
+        let plan = if used == 0 {
+            world.plan(&self.query, &self.context.namespace)?
+        } else {
+            parameters::plan(world, &self.query, &self.context)?
+        };
+        match self.wanted {
+            Wanted::Rows(receiver) => world.finish(plan, receiver),
+            Wanted::Explanation(mode) => explained(world.finish(plan, Receiver::Client)?, mode)
+                .map_err(|error| world.told(error)),
+        }
+    }
+
+    fn check_deadline(&self) -> Result<(), Error> {
+        if Instant::now() > self.context.deadline {
+            Err(self.shared.timeout())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn explained(plan: LogicalPlan, mode: ExplainMode) -> PlanResult<LogicalPlan> {
+    let (verbose, analyze) = match mode {
+        ExplainMode::Plan => (false, false),
+        ExplainMode::Verbose => (true, false),
+        ExplainMode::Analyze => (false, true),
+        ExplainMode::AnalyzeVerbose => (true, true),
+    };
+    LogicalPlanBuilder::from(plan)
+        .explain(verbose, analyze)?
+        .build()
+}
+
+/// The schema of the batches, with what only the logical plan knows about the columns.
+fn described(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> SchemaRef {
+    let schema = physical.schema();
+    let logical = logical.schema();
+    let fields = schema.fields().iter().enumerate().map(|(index, field)| {
+        let metadata = logical
+            .fields()
+            .get(index)
+            .map_or_else(|| field.metadata().clone(), |f| f.metadata().clone());
+        field.as_ref().clone().with_metadata(metadata)
+    });
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
+/// Ends a query after that time, however its reader spends it.
+async fn within(
+    time_max: Duration,
+    running: impl Future<Output = Result<(), Error>>,
+) -> Result<(), Error> {
+    let limit_ms = u64::try_from(time_max.as_millis()).unwrap_or(u64::MAX);
+    let ended = tokio::time::timeout(time_max, running).await;
+    ended.unwrap_or(Err(Error::Timeout { limit_ms }))
+}
+
+/// Runs a plan until its end, its first error, or until nobody reads it for as long as a statement may take.
+async fn run_to_end(
+    plan: Arc<dyn ExecutionPlan>,
+    task: Arc<TaskContext>,
+    state: SessionState,
+    sender: mpsc::Sender<Result<RecordBatch, Error>>,
+    limit_ms: u64,
+) -> Result<(), Error> {
+    let patience = Duration::from_millis(limit_ms);
+    let mut stream = match execute_stream(plan, task) {
+        Ok(stream) => stream,
+        Err(error) => {
+            // Nobody reads any more: nobody misses the error.
+            let _ = sender.send(Err(told_running(error, &state))).await;
+            return Ok(());
+        }
+    };
+    while let Some(batch) = stream.next().await {
+        let batch = batch.map_err(|error| told_running(error, &state));
+        let failed = batch.is_err();
+        match tokio::time::timeout(patience, sender.send(batch)).await {
+            Ok(Ok(())) if !failed => {}
+            Ok(_) => return Ok(()),
+            Err(_) => return Err(Error::NotRead { limit_ms }),
+        }
+    }
+    Ok(())
+}
+
+struct AbortOnDrop<T>(JoinHandle<T>);
+
+impl<T> Drop for AbortOnDrop<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The reading end of a query.
+struct Running {
+    batches: mpsc::Receiver<Result<RecordBatch, Error>>,
+    running: AbortOnDrop<Result<(), Error>>,
+    /// Cancels the operators when it is dropped.
+    cancel: Option<DropGuard>,
+    deadline: Pin<Box<Sleep>>,
+    /// When the reader got the last batch, until it asks for the next. That time is not the query's.
+    handed_over: Option<Instant>,
+    limit_ms: u64,
+    ended: bool,
+}
+
+impl Running {
+    /// The plan has given all that it gives: it is done, took too long, or panicked.
+    fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<RecordBatch, Error>>> {
+        match Pin::new(&mut self.running.0).poll(context) {
+            Poll::Ready(Ok(end)) => Poll::Ready(end.err().map(Err)),
+            Poll::Ready(Err(_)) => Poll::Ready(Some(Err(Error::internal("the query broke down")))),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
+impl Stream for Running {
+    type Item = Result<RecordBatch, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.ended {
+            return Poll::Ready(None);
+        }
+        if let Some(handed_over) = self.handed_over.take() {
+            let deadline = self.deadline.deadline() + handed_over.elapsed();
+            self.deadline.as_mut().reset(deadline);
+        }
+        // First: a query that always has another batch ready ends in time too.
+        let next = if self.deadline.as_mut().poll(context).is_ready() {
+            let limit_ms = self.limit_ms;
+            Poll::Ready(Some(Err(Error::Timeout { limit_ms })))
+        } else {
+            match self.batches.poll_recv(context) {
+                Poll::Ready(None) => self.poll_end(context),
+                other => other,
+            }
+        };
+        if let Poll::Ready(None | Some(Err(_))) = &next {
+            self.ended = true;
+            drop(self.cancel.take());
+            self.running.0.abort();
+        }
+        if next.is_ready() {
+            self.handed_over = Some(Instant::now());
+        }
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,175 @@
+//! DataFusion's session, threads and memory, and what is fixed for one statement.
+//!
+//! Queries run on threads of their own, so that a heavy one does not hold up the server; nothing of this exists before
+//! the first query. Nothing is ever written to disk: a query that does not fit into memory fails.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::execution::SessionStateBuilder;
+use datafusion::execution::SessionStateDefaults;
+use datafusion::execution::context::SessionState;
+use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
+use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryReservation, TrackConsumersPool};
+use datafusion::execution::runtime_env::RuntimeEnvBuilder;
+use datafusion::logical_expr::execution_props::ExecutionProps;
+use datafusion::prelude::SessionConfig;
+use kalam_dialect::{
+    BATCH_ROWS, BoundedBatches, CheckedArithmetic, Membership, Types, Yielding, aggregates, all,
+    expr_planners, memory, optimizer_rules, physical_optimizer_rules,
+};
+use kalam_engine::Permits;
+use kalam_model::Caller;
+use tokio::runtime::{Builder, Handle, Runtime};
+
+use super::parallelize_scans::ParallelScans;
+use super::table_provider::Reading;
+use super::table_scan::index_join_rule::IndexJoins;
+use crate::context::running_queries::RunningQueries;
+use crate::context::statement_context::StatementContext;
+use crate::error::Error;
+use crate::limits::Limits;
+
+/// Threads that run queries, beside those that plan them. A few more than cores, since an operator may be busy for a
+/// while before it gives way.
+const QUERY_THREADS: usize = 4;
+
+/// Statements that are planned at the same time.
+const PLANNING_THREADS_MAX: usize = 8;
+
+/// Plans are trees and are walked by recursion. Only what is used of a stack takes memory.
+const STACK_BYTES: usize = 32 << 20;
+
+/// How long the end of the server waits for a thread that is still busy with a query.
+const STOP_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Partitions of one query. More would help one query at the cost of all others.
+const PARTITIONS: usize = 2;
+
+/// Consumers of memory that the log names when memory runs out.
+const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(3).expect("3 is not 0");
+
+/// DataFusion, started.
+pub(crate) struct QueryEngine {
+    /// Every statement works on a copy.
+    state: SessionState,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl QueryEngine {
+    pub fn start(limits: &Limits, queries: Arc<RunningQueries>) -> Result<Self, Error> {
+        let mut state = session(limits)?;
+        state.config_mut().set_extension(queries);
+        let pool = Arc::clone(&state.runtime_env().memory_pool);
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(QUERY_THREADS)
+            .max_blocking_threads(PLANNING_THREADS_MAX)
+            .thread_stack_size(STACK_BYTES)
+            .thread_name("query")
+            .on_thread_start(move || memory::count_into(&pool))
+            .enable_time()
+            .build()
+            .map_err(Error::foreign)?;
+        Ok(Self {
+            state,
+            runtime: Some(runtime),
+        })
+    }
+
+    pub fn handle(&self) -> Handle {
+        self.runtime
+            .as_ref()
+            .expect("the runtime is there until the engine is dropped")
+            .handle()
+            .clone()
+    }
+
+    /// Memory for values that leave the planner.
+    pub fn reservation(&self) -> MemoryReservation {
+        memory::reservation(&self.state.runtime_env().memory_pool)
+    }
+
+    /// The session of one statement.
+    pub fn session(
+        &self,
+        permits: &Arc<Permits>,
+        caller: &Caller,
+        context: &StatementContext,
+    ) -> SessionState {
+        let mut state = self.state.clone();
+        let reading = Reading {
+            caller: caller.clone(),
+            permits: Arc::clone(permits),
+            moment: context.moment.clone(),
+            now: context.now,
+        };
+        state.config_mut().set_extension(Arc::new(reading));
+        let now = chrono::DateTime::from_timestamp_micros(context.now.0).unwrap_or_default();
+        let config = Arc::clone(state.config_options());
+        let props = state.execution_props_mut();
+        *props = ExecutionProps::new().with_query_execution_start_time(now);
+        props.config_options = Some(config);
+        state
+    }
+}
+
+impl Drop for QueryEngine {
+    /// Joins the threads. To detach them while they end can crash: glibc's `pthread_detach` reads from a stack that the thread may
+    /// have given back by then, and stacks as large as these are unmapped at once.
+    fn drop(&mut self) {
+        let Some(runtime) = self.runtime.take() else {
+            return;
+        };
+        // A runtime must not be waited for inside another one.
+        let stopping = std::thread::spawn(move || runtime.shutdown_timeout(STOP_TIME_MAX));
+        if stopping.join().is_err() {
+            tracing::error!("stopping the threads of queries panicked");
+        }
+    }
+}
+
+fn session(limits: &Limits) -> Result<SessionState, Error> {
+    let mut config = SessionConfig::new()
+        .with_target_partitions(PARTITIONS)
+        .with_batch_size(BATCH_ROWS)
+        .with_information_schema(false)
+        .with_create_default_catalog_and_schema(false)
+        .with_collect_statistics(false);
+    config.options_mut().sql_parser.map_string_types_to_utf8view = false;
+    config.options_mut().sql_parser.support_varchar_with_length = true;
+    config.options_mut().sql_parser.parse_float_as_decimal = true;
+    // It compares what two parts of the planner say, and the physical one takes any cast for one that may give NULL.
+    let execution = &mut config.options_mut().execution;
+    execution.skip_physical_aggregate_schema_check = true;
+    let pool_bytes = usize::try_from(limits.query_memory_bytes).unwrap_or(usize::MAX);
+    let pool = TrackConsumersPool::new(GreedyMemoryPool::new(pool_bytes), CONSUMERS_NAMED);
+    let runtime = RuntimeEnvBuilder::new()
+        .with_memory_pool(Arc::new(pool))
+        .with_disk_manager_builder(
+            DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled),
+        )
+        .build_arc()
+        .map_err(Error::foreign)?;
+    Ok(SessionStateBuilder::new()
+        .with_config(config)
+        .with_runtime_env(runtime)
+        .with_scalar_functions(all())
+        .with_higher_order_functions(SessionStateDefaults::default_higher_order_functions())
+        .with_aggregate_functions(aggregates())
+        .with_window_functions(SessionStateDefaults::default_window_functions())
+        .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_expr_planners(expr_planners())
+        .with_type_planner(Arc::new(Types))
+        .with_analyzer_rule(Arc::new(Membership))
+        .with_analyzer_rule(Arc::new(CheckedArithmetic))
+        .with_optimizer_rules(optimizer_rules())
+        .with_physical_optimizer_rules(
+            [vec![Arc::new(IndexJoins) as _], physical_optimizer_rules()].concat(),
+        )
+        .with_physical_optimizer_rule(Arc::new(ParallelScans))
+        .with_physical_optimizer_rule(Arc::new(Yielding))
+        .with_physical_optimizer_rule(Arc::new(BoundedBatches))
+        .build())
+}

@@ -1,0 +1,499 @@
+//! What the names of a statement mean for its caller: the planner's only source of tables and functions.
+
+mod view_binding;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType as ArrowType, SchemaRef};
+use datafusion::catalog::TableProvider;
+use datafusion::catalog::cte_worktable::CteWorkTable;
+use datafusion::catalog::view::ViewTable;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
+use datafusion::common::{DataFusionError, Result, TableReference, plan_datafusion_err};
+use datafusion::datasource::provider_as_source;
+use datafusion::execution::context::SessionState;
+use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
+use datafusion::logical_expr::{
+    AggregateUDF, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
+    TableSource as LogicalSource, WindowUDF,
+};
+use datafusion::sql::planner::SqlToRel;
+use datafusion::sql::sqlparser::ast;
+use kalam_dialect::{
+    FunctionKind, Receiver, Relations, SeqColumn, Types, agreeing_recursion, counted_copies,
+    own_literals, prepare, settle, settle_types, spell_out, table_function,
+};
+use kalam_engine::{Catalog, Engine, Table};
+use kalam_model::{Caller, Namespace, TableBinding, TableId, Timestamp, ViewDef};
+use kalam_sql::RELATIONS_MAX;
+use kalam_store::Snapshot;
+
+use super::plan_cache::{PlanCache, Sources};
+use super::statement_functions::StatementFunctions;
+use super::tie_breaking;
+use crate::context::read_view::Moment;
+use crate::context::server_facts::ServerFacts;
+use crate::context::statement_context::StatementContext;
+use crate::error::Error;
+use crate::error::from_datafusion::told;
+use crate::names::visibility::{self, VIEW_DEPTH_MAX};
+use crate::system;
+use crate::system::context::SystemContext;
+
+/// What one statement sees: fixed when it begins.
+pub(crate) struct World<'a> {
+    pub engine: &'a Arc<Engine>,
+    pub facts: &'a ServerFacts,
+    pub caller: &'a Caller,
+    pub now: Timestamp,
+    pub state: &'a SessionState,
+    pub snapshot: Snapshot,
+    pub catalog: Arc<Catalog>,
+    pub plans: &'a PlanCache,
+    functions: StatementFunctions,
+    /// Of the query that is being planned.
+    sources: RefCell<Sources>,
+    /// Set while columns of views are looked up: a view of `information_schema` then needs no rows of it.
+    describing: Cell<bool>,
+    /// Names that were looked up for the statement, also those inside of views.
+    relations: Cell<usize>,
+    /// Columns that were looked up: views on views would otherwise be planned twice at each level.
+    columns: RefCell<BTreeMap<TableId, Vec<String>>>,
+}
+
+impl<'a> World<'a> {
+    pub fn new(
+        engine: &'a Arc<Engine>,
+        facts: &'a ServerFacts,
+        plans: &'a PlanCache,
+        caller: &'a Caller,
+        context: &StatementContext,
+        state: &'a SessionState,
+    ) -> Self {
+        let Moment { snapshot, catalog } = context.moment.clone();
+        let functions = StatementFunctions::new(engine, &caller.user, context.now);
+        Self {
+            engine,
+            facts,
+            caller,
+            now: context.now,
+            state,
+            snapshot,
+            catalog,
+            plans,
+            functions,
+            sources: RefCell::default(),
+            describing: Cell::new(false),
+            relations: Cell::new(0),
+            columns: RefCell::default(),
+        }
+    }
+
+    /// Plans a query whose names without namespace mean `namespace`. Once its parameters are bound,
+    /// [`finish`](Self::finish) makes it ready to run.
+    pub fn plan(&self, query: &ast::Query, namespace: &Namespace) -> Result<LogicalPlan, Error> {
+        let key = (namespace.clone(), kalam_sql::canonical_query(query));
+        if let Some(plan) = self.plans.get(&key, &self.catalog, self.caller) {
+            return Ok(plan);
+        }
+        let plan = self.plan_once(query, namespace)?;
+        self.plans.offer(key, &plan, self.sources.take());
+        Ok(plan)
+    }
+
+    /// The same for a query that has values of parameters in it, and so is not kept.
+    pub fn plan_once(
+        &self,
+        query: &ast::Query,
+        namespace: &Namespace,
+    ) -> Result<LogicalPlan, Error> {
+        self.relations.set(0);
+        let plan = self.plan_within(query, namespace, None, VIEW_DEPTH_MAX)?;
+        // A query of WITH is planned once and stands in the plan as often as it is named.
+        let mut scans = 0;
+        plan.apply_with_subqueries(|node| {
+            scans += usize::from(matches!(node, LogicalPlan::TableScan(_)));
+            Ok(if scans > RELATIONS_MAX {
+                TreeNodeRecursion::Stop
+            } else {
+                TreeNodeRecursion::Continue
+            })
+        })
+        .map_err(|error| self.told(error))?;
+        check_relations(scans)?;
+        let levels = subquery_levels(&plan).map_err(|error| self.told(error))?;
+        if levels > SUBQUERY_LEVELS_MAX {
+            let max = SUBQUERY_LEVELS_MAX;
+            return Err(kalam_sql::Error::TooDeep { max }.into());
+        }
+        Ok(plan)
+    }
+
+    /// Binds user and time, and settles the types of a whole plan, with the views in it.
+    pub fn finish(&self, plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan, Error> {
+        self.functions
+            .bind_plan(plan)
+            .and_then(|plan| settle_types(plan, receiver))
+            .and_then(agreeing_recursion)
+            .map_err(|error| self.told(error))
+    }
+
+    fn plan_within(
+        &self,
+        query: &ast::Query,
+        namespace: &Namespace,
+        view: Option<&ViewDef>,
+        depth: usize,
+    ) -> Result<LogicalPlan, Error> {
+        let mut names = Names {
+            world: self,
+            namespace,
+            view,
+            seq: SeqColumn::Hidden,
+            depth,
+        };
+        let mut query = query.clone();
+        tie_breaking::settle(
+            &mut query,
+            |name| names.key_of(name),
+            |name| self.function_kind(name),
+        );
+        let (mut query, seq) = prepare(query, &names)?;
+        names.seq = seq;
+        settle(&mut query, |name| self.function_kind(name))?;
+        spell_out(&mut query)?;
+        let statement = ast::Statement::Query(Box::new(query));
+        let plan = SqlToRel::new(&names)
+            .sql_statement_to_plan(statement)
+            .map_err(|error| self.told(error))?;
+        counted_copies(plan)
+            .and_then(own_literals)
+            .map_err(|error| self.told(error))
+    }
+
+    /// In the order in which the planner looks a function up.
+    fn function_kind(&self, name: &str) -> FunctionKind {
+        let scalar = self.functions.names().any(|own| own == name)
+            || self.state.scalar_functions().contains_key(name)
+            || self.state.higher_order_functions().contains_key(name)
+            || matches!(name, "unnest" | "unnest_outer");
+        if scalar {
+            FunctionKind::Scalar
+        } else if self.state.window_functions().contains_key(name) {
+            FunctionKind::Window
+        } else {
+            FunctionKind::Aggregate
+        }
+    }
+
+    /// The error as the caller is told it.
+    pub fn told(&self, error: DataFusionError) -> Error {
+        told(error, self.state)
+    }
+
+    /// The columns of a view.
+    pub fn view_schema(&self, view: &ViewDef) -> Result<SchemaRef, Error> {
+        let plan = self.describe(|| self.view(view, VIEW_DEPTH_MAX))?;
+        Ok(Arc::clone(
+            self.finish(plan, Receiver::Client)?.schema().inner(),
+        ))
+    }
+
+    /// Does something that needs the columns of tables only, and does not count among what the statement reads.
+    fn describe<T>(&self, look: impl FnOnce() -> T) -> T {
+        let was_describing = self.describing.replace(true);
+        let relations = self.relations.replace(0);
+        let seen = look();
+        self.relations.set(relations);
+        self.describing.set(was_describing);
+        seen
+    }
+
+    /// Calls `read` with the inputs that system tables need.
+    pub fn with_system_context<T>(&self, read: impl FnOnce(&SystemContext<'_>) -> T) -> T {
+        read(&SystemContext {
+            engine: self.engine,
+            facts: self.facts,
+            caller: self.caller,
+            now: self.now,
+            state: self.state,
+            snapshot: self.snapshot.clone(),
+            catalog: Arc::clone(&self.catalog),
+            plan_cache_metrics: self.plans.metrics(),
+            is_describing: self.describing.get(),
+            sees_view: &|view| visibility::sees_view(&self.catalog, self.caller, view),
+            view_schema: &|view| self.view_schema(view),
+        })
+    }
+
+    fn view(&self, view: &ViewDef, depth: usize) -> Result<LogicalPlan, Error> {
+        let query = kalam_sql::parse_query(&view.query)?;
+        let plan = || {
+            let plan = self.plan_within(&query, &view.id.namespace, Some(view), depth - 1)?;
+            view_binding::check_meaning(&self.catalog, view, &query, &plan)?;
+            if view.columns.is_empty() {
+                return Ok(plan);
+            }
+            renamed(plan, &view.columns).map_err(|error| self.told(error))
+        };
+        plan().map_err(|error| view_binding::broken_view(&self.catalog, view, error))
+    }
+}
+
+/// Queries that stand in conditions and values of each other. The time to plan them doubles with each.
+const SUBQUERY_LEVELS_MAX: usize = 10;
+
+/// How deep queries stand in conditions and values of each other.
+fn subquery_levels(plan: &LogicalPlan) -> datafusion::common::Result<usize> {
+    let mut levels = 0;
+    plan.apply(|node| {
+        node.apply_subqueries(|inner| {
+            levels = levels.max(1 + subquery_levels(inner)?);
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    Ok(levels)
+}
+
+fn check_relations(relations: usize) -> Result<(), Error> {
+    if relations > RELATIONS_MAX {
+        return Err(kalam_sql::Error::TooMany {
+            what: "tables in one query, counting those of its views",
+            max: RELATIONS_MAX,
+        }
+        .into());
+    }
+    Ok(())
+}
+
+fn renamed(plan: LogicalPlan, names: &[String]) -> Result<LogicalPlan> {
+    let columns = plan.schema().columns();
+    if columns.len() != names.len() {
+        return Err(plan_datafusion_err!(
+            "the view names {} columns, its query has {}",
+            names.len(),
+            columns.len()
+        ));
+    }
+    let renamed = columns
+        .into_iter()
+        .zip(names)
+        .map(|(column, name)| Expr::Column(column).alias(name));
+    LogicalPlanBuilder::from(plan)
+        .project(renamed.collect::<Vec<_>>())?
+        .build()
+}
+
+/// The names of one query; a view's query has its own.
+struct Names<'a> {
+    world: &'a World<'a>,
+    namespace: &'a Namespace,
+    /// The view that the query defines, if any.
+    view: Option<&'a ViewDef>,
+    seq: SeqColumn,
+    /// Views that may still nest.
+    depth: usize,
+}
+
+impl Names<'_> {
+    fn table(&self, name: &TableReference) -> Result<Arc<dyn TableProvider>, Error> {
+        self.world.relations.set(self.world.relations.get() + 1);
+        check_relations(self.world.relations.get())?;
+        let namespace = match (name.catalog(), name.schema()) {
+            (Some(catalog), _) => {
+                let namespace = format!("{catalog}.{}", name.schema().unwrap_or_default());
+                return Err(self.not_found(&namespace, name.table()));
+            }
+            (None, Some(schema)) => schema,
+            (None, None) => self.namespace.as_str(),
+        };
+        let world = self.world;
+        if system::is_server_name(namespace, name.table()) {
+            world.sources.borrow_mut().has_rows = true;
+            let source = world
+                .with_system_context(|context| system::source(context, namespace, name.table()))?;
+            return match source {
+                Some(source) => Ok(source),
+                None => Err(self.not_found(namespace, name.table())),
+            };
+        }
+        let id = Namespace::new(namespace)
+            .and_then(|namespace| TableId::new(namespace, name.table()))
+            .ok();
+        if let Some(table) = id.as_ref().and_then(|id| world.catalog.table(id))
+            && world.caller.may_read(&table.def).is_ok()
+        {
+            world.sources.borrow_mut().tables.push(Arc::clone(table));
+            return view_binding::provider(table, self.binding(table), name, self.seq)
+                .map_err(|error| world.told(error));
+        }
+        match id.as_ref().and_then(|id| world.catalog.view(id)) {
+            Some(view)
+                if self.depth > 0 && visibility::sees_view(&world.catalog, world.caller, view) =>
+            {
+                world.sources.borrow_mut().views.push(Arc::clone(view));
+                Ok(Arc::new(ViewTable::new(
+                    world.view(view, self.depth)?,
+                    None,
+                )))
+            }
+            _ => Err(self.not_found(namespace, name.table())),
+        }
+    }
+
+    fn not_found(&self, namespace: &str, name: &str) -> Error {
+        visibility::table_not_found(&self.world.catalog, self.world.caller, namespace, name)
+    }
+
+    /// The table that a name means, if the caller may read it and it is none of the server's own.
+    fn rows_of(&self, name: &ast::ObjectName) -> Option<&Arc<Table>> {
+        let id = visibility::relation_id(name, self.namespace)?;
+        let table = self.world.catalog.table(&id)?;
+        self.world.caller.may_read(&table.def).ok().map(|_| table)
+    }
+
+    fn key_of(&self, name: &ast::ObjectName) -> Option<Vec<&str>> {
+        let table = self.rows_of(name)?;
+        view_binding::key_names(table, self.binding(table))
+    }
+
+    fn binding(&self, table: &Table) -> Option<&TableBinding> {
+        self.view?.binding(&table.def.id)
+    }
+}
+
+impl Relations for Names<'_> {
+    type Error = Error;
+
+    fn has_seq(&self, name: &ast::ObjectName) -> bool {
+        self.rows_of(name).is_some()
+    }
+
+    fn columns(&self, name: &ast::ObjectName) -> Result<Option<Vec<String>>, Error> {
+        if let Some(table) = self.rows_of(name) {
+            let columns = view_binding::columns(table, self.binding(table));
+            return Ok(Some(
+                columns.iter().map(|(name, _)| (*name).to_owned()).collect(),
+            ));
+        }
+        let Some(id) = visibility::relation_id(name, self.namespace) else {
+            return Ok(None);
+        };
+        if let Some(columns) = self.world.columns.borrow().get(&id) {
+            return Ok(Some(columns.clone()));
+        }
+        let reference = TableReference::partial(id.namespace.as_str(), &*id.name);
+        let schema = self.world.describe(|| self.table(&reference))?.schema();
+        let columns = schema.fields().iter().map(|field| field.name().clone());
+        let columns = columns.collect::<Vec<_>>();
+        self.world.columns.borrow_mut().insert(id, columns.clone());
+        Ok(Some(columns))
+    }
+}
+
+impl ContextProvider for Names<'_> {
+    fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn LogicalSource>> {
+        let table = self
+            .table(&name)
+            .map_err(|error| DataFusionError::External(Box::new(error)))?;
+        Ok(provider_as_source(table))
+    }
+
+    fn get_table_function_source(
+        &self,
+        name: &str,
+        args: Vec<Expr>,
+    ) -> Result<Arc<dyn LogicalSource>> {
+        self.world.sources.borrow_mut().has_rows = true;
+        let args = args
+            .into_iter()
+            .map(|arg| Ok(self.world.functions.bind(arg)?.data))
+            .collect::<Result<_>>()?;
+        table_function(name, args, self.world.state).map(provider_as_source)
+    }
+
+    fn create_cte_work_table(
+        &self,
+        name: &str,
+        schema: SchemaRef,
+    ) -> Result<Arc<dyn LogicalSource>> {
+        Ok(provider_as_source(Arc::new(CteWorkTable::new(
+            name, schema,
+        ))))
+    }
+
+    fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {
+        self.world.state.expr_planners()
+    }
+
+    fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
+        Some(Arc::new(Types))
+    }
+
+    fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
+        self.world
+            .functions
+            .stand_in(name)
+            .or_else(|| self.world.state.scalar_functions().get(name).cloned())
+    }
+
+    fn get_higher_order_meta(&self, name: &str) -> Option<Arc<HigherOrderUDF>> {
+        self.world.state.higher_order_functions().get(name).cloned()
+    }
+
+    fn get_aggregate_meta(&self, name: &str) -> Option<Arc<AggregateUDF>> {
+        self.world.state.aggregate_functions().get(name).cloned()
+    }
+
+    fn get_window_meta(&self, name: &str) -> Option<Arc<WindowUDF>> {
+        self.world.state.window_functions().get(name).cloned()
+    }
+
+    fn get_variable_type(&self, _: &[String]) -> Option<ArrowType> {
+        None
+    }
+
+    fn options(&self) -> &ConfigOptions {
+        self.world.state.config_options()
+    }
+
+    fn udf_names(&self) -> Vec<String> {
+        self.world
+            .state
+            .scalar_functions()
+            .keys()
+            .chain(self.world.functions.names())
+            .cloned()
+            .collect()
+    }
+
+    fn higher_order_function_names(&self) -> Vec<String> {
+        self.world
+            .state
+            .higher_order_functions()
+            .keys()
+            .cloned()
+            .collect()
+    }
+
+    fn udaf_names(&self) -> Vec<String> {
+        self.world
+            .state
+            .aggregate_functions()
+            .keys()
+            .cloned()
+            .collect()
+    }
+
+    fn udwf_names(&self) -> Vec<String> {
+        self.world
+            .state
+            .window_functions()
+            .keys()
+            .cloned()
+            .collect()
+    }
+}

@@ -1,0 +1,336 @@
+//! `$1`, `$2`, … of queries: JSON values become literals of the types that the query wants.
+
+mod time_inference;
+
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::ops::ControlFlow;
+
+use arrow::datatypes::Field as ArrowField;
+use datafusion::common::metadata::ScalarAndMetadata;
+use datafusion::common::{ParamValues, ScalarValue};
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::sql::sqlparser::ast::{self, Expr, VisitMut as _, Visitor, VisitorMut};
+use kalam_dialect::{column, decimal_scalar, memory, own_literals, scalar_of};
+use kalam_link_core::{DataType, Value};
+use kalam_sql::VectorMetric;
+use serde_json::Value as Json;
+
+use super::name_scope::World;
+use crate::context::statement_context::StatementContext;
+use crate::error::Error;
+use crate::output::arrow_conversion;
+
+/// Plans a query with its parameters. The types come from what each parameter is compared with; where nothing tells,
+/// the JSON value does.
+pub(crate) fn plan(
+    world: &World<'_>,
+    query: &ast::Query,
+    context: &StatementContext,
+) -> Result<LogicalPlan, Error> {
+    if let Some(Err(error)) = memory::add_constant(literal_bytes(query, &context.params)) {
+        return Err(world.told(error));
+    }
+    if let Ok(open) = world.plan(query, &context.namespace) {
+        return bind(world, open, query, context);
+    }
+    // Some functions cannot be planned with an argument of unknown type.
+    let partly = with_literals(query, context, &(&compared(query) | &vectors(query)));
+    match world.plan_once(&partly, &context.namespace) {
+        Ok(open) => bind(world, open, &partly, context),
+        Err(_) => world.plan_once(
+            &with_literals(query, context, &HashSet::new()),
+            &context.namespace,
+        ),
+    }
+}
+
+/// Puts the values into `open`, the plan of `query`.
+fn bind(
+    world: &World<'_>,
+    open: LogicalPlan,
+    query: &ast::Query,
+    context: &StatementContext,
+) -> Result<LogicalPlan, Error> {
+    let (open, query, given, inferred) = match open.get_parameter_fields() {
+        Ok(inferred) => {
+            let given = (0..context.params.len()).collect::<Vec<_>>();
+            (open, Cow::Borrowed(query), given, inferred)
+        }
+        // One parameter stands beside columns of several types.
+        Err(_) => {
+            let (query, given) = apart(query);
+            let open = world.plan_once(&query, &context.namespace)?;
+            let inferred = open
+                .get_parameter_fields()
+                .map_err(|error| world.told(error))?;
+            (open, Cow::Owned(query), given, inferred)
+        }
+    };
+    let (patterns, vectors) = (patterns(&query), vectors(&query));
+    let times = time_inference::find(&open).map_err(|error| world.told(error))?;
+    let mut values = Vec::with_capacity(given.len());
+    for (place, index) in given.into_iter().enumerate() {
+        let name = format!("${}", place + 1);
+        let json = &context.params[index];
+        let field = inferred.get(&name).and_then(Option::as_deref);
+        let data_type = if patterns.contains(&name) {
+            Some(DataType::Text)
+        } else if vectors.contains(&name) {
+            vector_type(json)
+        } else {
+            let time = times.get(&name).copied().filter(|_| json.is_number());
+            field.and_then(arrow_conversion::own_type).or(time)
+        };
+        if let (Some(rounded), Some(data_type)) = (&context.rounded, data_type) {
+            rounded.check(index, data_type)?;
+        }
+        let value = match field.and_then(|field| beside_computed(json, field)) {
+            Some(value) => value,
+            None => scalar(index + 1, json, data_type)?,
+        };
+        values.push(ScalarAndMetadata::from(value));
+    }
+    let bound = open
+        .replace_params_with_values(&ParamValues::List(values))
+        .map_err(|error| world.told(error))?;
+    own_literals(bound).map_err(|error| world.told(error))
+}
+
+/// Bytes of all literals that the parameters become: one for each place where they are named.
+fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
+    struct Uses {
+        sizes: HashMap<String, usize>,
+        bytes: usize,
+    }
+    impl Visitor for Uses {
+        type Break = ();
+        fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<()> {
+            if let ast::Value::Placeholder(name) = &value.value {
+                self.bytes += self.sizes.get(name).copied().unwrap_or(0);
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let size = |(index, json): (usize, &Json)| {
+        let bytes = match json {
+            Json::String(text) => text.len(),
+            other => other.to_string().len(),
+        };
+        (format!("${}", index + 1), bytes)
+    };
+    let mut uses = Uses {
+        sizes: params.iter().enumerate().map(size).collect(),
+        bytes: 0,
+    };
+    let _ = ast::Visit::visit(query, &mut uses);
+    uses.bytes
+}
+
+/// The query with a parameter of its own in each place, and which of those given each is, from 0.
+fn apart(query: &ast::Query) -> (ast::Query, Vec<usize>) {
+    struct Places(Vec<usize>);
+    impl VisitorMut for Places {
+        type Break = ();
+        fn pre_visit_value(&mut self, value: &mut ast::ValueWithSpan) -> ControlFlow<()> {
+            if let ast::Value::Placeholder(name) = &mut value.value
+                && let Some(Ok(position)) = name.strip_prefix('$').map(str::parse::<usize>)
+                && let Some(index) = position.checked_sub(1)
+            {
+                self.0.push(index);
+                *name = format!("${}", self.0.len());
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut query = query.clone();
+    let mut places = Places(Vec::new());
+    let _ = query.visit(&mut places);
+    (query, places.0)
+}
+
+/// The parameters that are patterns: those are text, also where a UUID or JSON is searched.
+fn patterns(query: &ast::Query) -> HashSet<String> {
+    parameters_among(query, |expr| match expr {
+        Expr::Like { pattern, .. } | Expr::ILike { pattern, .. } => vec![pattern],
+        _ => Vec::new(),
+    })
+}
+
+/// The parameters that are vectors.
+fn vectors(query: &ast::Query) -> HashSet<String> {
+    parameters_among(query, |expr| match expr {
+        Expr::Cast {
+            expr,
+            data_type: ast::DataType::Custom(name, _),
+            ..
+        } if name.to_string().eq_ignore_ascii_case("EMBEDDING") => vec![expr],
+        Expr::Function(ast::Function {
+            name,
+            args: ast::FunctionArguments::List(list),
+            ..
+        }) if VectorMetric::of_function(&name.to_string().to_ascii_lowercase()).is_some() => list
+            .args
+            .iter()
+            .filter_map(|argument| match argument {
+                ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr)) => Some(expr),
+                _ => None,
+            })
+            .collect(),
+        _ => Vec::new(),
+    })
+}
+
+/// As long as the array is, or the text of one.
+fn vector_type(json: &Json) -> Option<DataType> {
+    let length = match json {
+        Json::Null => return None,
+        Json::String(text) => text.split(',').count(),
+        other => other.as_array().map_or(0, Vec::len).max(1),
+    };
+    u32::try_from(length).ok().map(DataType::Embedding)
+}
+
+/// The parameters that get a type from what they are compared with.
+fn compared(query: &ast::Query) -> HashSet<String> {
+    use ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    parameters_among(query, |expr| match expr {
+        Expr::BinaryOp {
+            left,
+            op: Eq | NotEq | Lt | LtEq | Gt | GtEq,
+            right,
+        } => vec![left, right],
+        Expr::Between { low, high, .. } => vec![low, high],
+        Expr::InList { list, .. } => list.iter().collect(),
+        _ => Vec::new(),
+    })
+}
+
+/// The names of the parameters that are `operands` of any expression.
+fn parameters_among(query: &ast::Query, operands: fn(&Expr) -> Vec<&Expr>) -> HashSet<String> {
+    let mut names = HashSet::new();
+    let _ = ast::visit_expressions(query, |expr| {
+        for operand in operands(expr) {
+            if let Expr::Value(value) = operand
+                && let ast::Value::Placeholder(name) = &value.value
+            {
+                names.insert(name.clone());
+            }
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    names
+}
+
+/// A parameter beside an expression whose type is not final: the digits of `0.5` say nothing about it, and a date plus an
+/// interval is going to be a TIMESTAMP.
+fn beside_computed(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
+    let read = |data_type| kalam_sql::bind_param(json, &column(data_type)).ok();
+    match arrow_conversion::own_type(field).filter(|_| field.metadata().is_empty())? {
+        DataType::Decimal { .. } => match kalam_sql::number_param(json).ok()? {
+            Value::Decimal(number) => Some(decimal_scalar(number)),
+            Value::Double(number) => Some(number.into()),
+            _ => None,
+        },
+        DataType::Date if read(DataType::Date).is_none() => {
+            Some(scalar_of(&read(DataType::Timestamp)?, DataType::Timestamp))
+        }
+        _ => None,
+    }
+}
+
+fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<ScalarValue, Error> {
+    let Some(data_type) = data_type else {
+        return natural(position, json);
+    };
+    // As narrow as its column, `small * $1` would overflow where `small * 1000` does not.
+    if json.is_number() && matches!(data_type, DataType::SmallInt | DataType::Int) {
+        return natural(position, json);
+    }
+    let bound = match kalam_sql::bind_param(json, &column(data_type)) {
+        // A number of another scale stands beside decimals as it is.
+        Err(error) if matches!(data_type, DataType::Decimal { .. }) => {
+            match kalam_sql::decimal_param(json) {
+                Ok(Value::Double(_)) => return natural(position, json),
+                Ok(Value::Decimal(number)) => return Ok(decimal_scalar(number)),
+                Ok(_) => Err(error),
+                Err(rounded) => Err(rounded),
+            }
+        }
+        // So does a fraction or a larger number beside integers.
+        Err(_) if json.is_number() && is_number(data_type) => return natural(position, json),
+        other => other,
+    };
+    match bound {
+        Ok(value) => Ok(scalar_of(&value, data_type)),
+        Err(error) => Err(in_parameter(error, position)),
+    }
+}
+
+const fn is_number(data_type: DataType) -> bool {
+    matches!(
+        data_type,
+        DataType::SmallInt | DataType::Int | DataType::BigInt | DataType::Float | DataType::Double
+    )
+}
+
+fn in_parameter(error: kalam_sql::Error, position: usize) -> Error {
+    Error::Sql(kalam_sql::Error::Parameter {
+        index: position,
+        source: Box::new(error),
+    })
+}
+
+/// The literal that JSON itself suggests.
+fn natural(position: usize, json: &Json) -> Result<ScalarValue, Error> {
+    let value = kalam_sql::untyped_param(json).map_err(|error| in_parameter(error, position))?;
+    Ok(match value.data_type() {
+        Some(data_type) => scalar_of(&value, data_type),
+        None => ScalarValue::Null,
+    })
+}
+
+/// The query with its parameters written as literals, but for those that are `kept`.
+fn with_literals(
+    query: &ast::Query,
+    context: &StatementContext,
+    kept: &HashSet<String>,
+) -> ast::Query {
+    /// Each with the number that was written, if it is another.
+    struct Literals<'a>(HashMap<String, (&'a Json, Option<&'a str>)>);
+    impl VisitorMut for Literals<'_> {
+        type Break = ();
+        fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+            if let Expr::Value(value) = expr
+                && let ast::Value::Placeholder(name) = &value.value
+                && let Some((json, written)) = self.0.get(name)
+            {
+                *expr = Expr::value(match written {
+                    Some(digits) => ast::Value::Number((*digits).to_owned(), false),
+                    None => literal(json),
+                });
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let mut query = query.clone();
+    let written = |index| context.rounded.as_ref()?.written(index);
+    let named = context
+        .params
+        .iter()
+        .enumerate()
+        .map(|(index, json)| (format!("${}", index + 1), (json, written(index))))
+        .filter(|(name, _)| !kept.contains(name));
+    let _ = query.visit(&mut Literals(named.collect()));
+    query
+}
+
+fn literal(json: &Json) -> ast::Value {
+    match json {
+        Json::Null => ast::Value::Null,
+        Json::Bool(flag) => ast::Value::Boolean(*flag),
+        Json::Number(number) => ast::Value::Number(number.to_string(), false),
+        Json::String(text) => ast::Value::SingleQuotedString(text.clone()),
+        nested => ast::Value::SingleQuotedString(nested.to_string()),
+    }
+}

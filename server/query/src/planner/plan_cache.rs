@@ -1,0 +1,143 @@
+//! Logical plans by the text and namespace of their queries.
+//!
+//! A plan is kept before its parameters are bound and before it is optimised, which would compute with them and with the time. So
+//! it holds no scope, snapshot, user, time or value (I8), and serves parameters of every type. Each use checks that its tables and
+//! views are unchanged and that the caller may read them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
+use datafusion::logical_expr::{Expr, LogicalPlan};
+use kalam_engine::{Catalog, Table};
+use kalam_model::{Caller, Namespace, ViewDef};
+use quick_cache::sync::Cache;
+
+use crate::limits::TEXT_BYTES_MAX;
+use crate::names::visibility;
+
+/// What a column of a node's schema takes with its name and metadata, about.
+const FIELD_BYTES: usize = 256;
+
+/// Only says how many entries to expect.
+const TYPICAL_PLAN_BYTES: u64 = 16 << 10;
+
+pub(crate) type Key = (Namespace, String);
+
+/// What the names of a query meant.
+#[derive(Default)]
+pub(crate) struct Sources {
+    pub tables: Vec<Arc<Table>>,
+    pub views: Vec<Arc<ViewDef>>,
+    /// Whether rows were made during planning, as of system tables and series: such a plan serves one statement.
+    pub has_rows: bool,
+}
+
+struct Entry {
+    plan: LogicalPlan,
+    sources: Sources,
+    bytes: u64,
+}
+
+#[derive(Clone)]
+struct Weighter;
+
+impl quick_cache::Weighter<Key, Arc<Entry>> for Weighter {
+    fn weight(&self, _: &Key, entry: &Arc<Entry>) -> u64 {
+        entry.bytes
+    }
+}
+
+pub(crate) struct PlanCache {
+    entries: Cache<Key, Arc<Entry>, Weighter>,
+    hits: AtomicU64,
+    misses: AtomicU64,
+}
+
+impl PlanCache {
+    pub fn new(bytes_max: u64) -> Self {
+        let expected = usize::try_from(bytes_max / TYPICAL_PLAN_BYTES)
+            .unwrap_or(usize::MAX)
+            .max(1);
+        Self {
+            entries: Cache::with_weighter(expected, bytes_max, Weighter),
+            hits: AtomicU64::new(0),
+            misses: AtomicU64::new(0),
+        }
+    }
+
+    pub fn get(&self, key: &Key, catalog: &Catalog, caller: &Caller) -> Option<LogicalPlan> {
+        let entry = self
+            .entries
+            .get(key)
+            .filter(|entry| entry.sources.hold_for(catalog, caller))?;
+        self.hits.fetch_add(1, Ordering::Relaxed);
+        Some(entry.plan.clone())
+    }
+
+    /// Keeps a plan that had to be made, if it can serve again.
+    pub fn offer(&self, key: Key, plan: &LogicalPlan, sources: Sources) {
+        if sources.has_rows || key.1.len() > TEXT_BYTES_MAX {
+            return;
+        }
+        self.misses.fetch_add(1, Ordering::Relaxed);
+        let bytes = (key.1.len() + bytes_of(plan)) as u64;
+        self.entries.insert(
+            key,
+            Arc::new(Entry {
+                plan: plan.clone(),
+                sources,
+                bytes,
+            }),
+        );
+    }
+
+    /// For `system.stats`.
+    pub fn metrics(&self) -> [(&'static str, u64); 4] {
+        [
+            ("plan_cache_entries", self.entries.len() as u64),
+            ("plan_cache_bytes", self.entries.weight()),
+            ("plan_cache_hits", self.hits.load(Ordering::Relaxed)),
+            ("plan_cache_misses", self.misses.load(Ordering::Relaxed)),
+        ]
+    }
+}
+
+impl Sources {
+    fn hold_for(&self, catalog: &Catalog, caller: &Caller) -> bool {
+        let is_current = |view: &Arc<ViewDef>| {
+            catalog
+                .view(&view.id)
+                .is_some_and(|known| Arc::ptr_eq(known, view))
+        };
+        self.tables
+            .iter()
+            .all(|table| catalog.is_current(table) && caller.may_read(&table.def).is_ok())
+            && self
+                .views
+                .iter()
+                .all(|view| is_current(view) && visibility::sees_view(catalog, caller, view))
+    }
+}
+
+/// An estimate: DataFusion does not measure plans.
+fn bytes_of(plan: &LogicalPlan) -> usize {
+    let mut bytes = 0;
+    let counted = plan.apply_with_subqueries(|node| {
+        bytes += size_of::<LogicalPlan>()
+            + node
+                .schema()
+                .fields()
+                .iter()
+                .map(|field| FIELD_BYTES + field.name().len())
+                .sum::<usize>();
+        node.apply_expressions(|expr| {
+            expr.apply(|part| {
+                bytes += size_of::<Expr>() + part.as_literal().map_or(0, |value| value.size());
+                Ok(TreeNodeRecursion::Continue)
+            })
+        })
+    });
+    counted.expect("counting does not fail");
+    bytes
+}

@@ -1,0 +1,106 @@
+//! The functions whose values depend on who asks and when.
+//!
+//! Queries are planned with stand-ins that have their names and types and no values, so that a plan can be kept for others (I8). Each
+//! execution puts its own functions in their place.
+
+mod generated_ids;
+mod now_and_current_user;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::datatypes::{DataType as ArrowType, FieldRef};
+use datafusion::common::tree_node::{Transformed, TreeNode as _};
+use datafusion::common::{Result, internal_err};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, LogicalPlan, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature,
+};
+use kalam_engine::Engine;
+use kalam_model::{Timestamp, UserId};
+
+/// The functions of one statement, by name and alias.
+pub(crate) struct StatementFunctions(BTreeMap<String, Arc<ScalarUDF>>);
+
+impl StatementFunctions {
+    pub fn new(engine: &Arc<Engine>, user: &UserId, now: Timestamp) -> Self {
+        let mut functions = BTreeMap::new();
+        for function in generated_ids::all(engine, now)
+            .into_iter()
+            .chain(now_and_current_user::all(user, now))
+            .map(Arc::new)
+        {
+            for alias in function.aliases() {
+                functions.insert(alias.clone(), Arc::clone(&function));
+            }
+            functions.insert(function.name().to_owned(), function);
+        }
+        Self(functions)
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.keys()
+    }
+
+    pub fn stand_in(&self, name: &str) -> Option<Arc<ScalarUDF>> {
+        let function = self.0.get(name)?;
+        let field = function
+            .return_field_from_args(ReturnFieldArgs {
+                arg_fields: &[],
+                scalar_arguments: &[],
+            })
+            .ok()?;
+        Some(Arc::new(ScalarUDF::new_from_impl(StandIn {
+            name: function.name().to_owned(),
+            signature: function.signature().clone(),
+            field,
+        })))
+    }
+
+    pub fn bind_plan(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
+        Ok(plan
+            .transform_up_with_subqueries(|node| node.map_expressions(|expr| self.bind(expr)))?
+            .data)
+    }
+
+    pub fn bind(&self, expr: Expr) -> Result<Transformed<Expr>> {
+        expr.transform_up(|part| {
+            Ok(match part {
+                Expr::ScalarFunction(mut call) if call.func.inner().is::<StandIn>() => {
+                    call.func = Arc::clone(&self.0[call.name()]);
+                    Transformed::yes(Expr::ScalarFunction(call))
+                }
+                other => Transformed::no(other),
+            })
+        })
+    }
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct StandIn {
+    name: String,
+    signature: Signature,
+    field: FieldRef,
+}
+
+impl ScalarUDFImpl for StandIn {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, _: &[ArrowType]) -> Result<ArrowType> {
+        Ok(self.field.data_type().clone())
+    }
+
+    fn return_field_from_args(&self, _: ReturnFieldArgs<'_>) -> Result<FieldRef> {
+        Ok(Arc::clone(&self.field))
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("{}() was not bound to its statement", self.name)
+    }
+}

@@ -1,0 +1,113 @@
+//! A table as DataFusion sees it. Logical plans are kept for other callers, so whose slice is read, and in which snapshot, comes
+//! from the session when a scan is made (I8).
+
+use std::sync::Arc;
+
+use arrow::datatypes::{Schema, SchemaRef};
+use async_trait::async_trait;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_plan::ExecutionPlan;
+use kalam_dialect::SeqColumn;
+use kalam_engine::{Permits, Table};
+use kalam_model::{Caller, Timestamp};
+use kalam_store::{SliceReader, arrow_types};
+
+use super::filter_pushdown;
+use super::table_scan::{Scan, TableScan};
+use crate::context::read_view::Moment;
+use crate::output::json_encoding::KEY_KEY;
+
+/// Who reads, and the rows as they were when the statement began (I4).
+pub(crate) struct Reading {
+    pub caller: Caller,
+    pub permits: Arc<Permits>,
+    pub moment: Moment,
+    /// Decides which rows of a STREAM table have expired.
+    pub now: Timestamp,
+}
+
+/// One version of a table.
+pub(crate) struct TableSource {
+    pub table: Arc<Table>,
+    schema: SchemaRef,
+}
+
+impl TableSource {
+    pub fn new(table: Arc<Table>, seq: SeqColumn) -> Self {
+        Self {
+            schema: schema_of(&table, seq),
+            table,
+        }
+    }
+
+    /// The rows of the session's caller, whose right to the table was checked with the names of the query.
+    async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
+        let reading = state.config().get_extension::<Reading>();
+        let reading = reading.ok_or_else(|| internal_datafusion_err!("a scan without a reader"))?;
+        let rights = reading.moment.rights(&reading.permits, &reading.caller);
+        let reader = rights.reader(&self.table, reading.now).await;
+        reader.map_err(|error| DataFusionError::External(Box::new(crate::Error::Engine(error))))
+    }
+}
+
+fn schema_of(table: &Table, seq: SeqColumn) -> SchemaRef {
+    let mut fields = Vec::with_capacity(table.def.columns.len() + 1);
+    for column in &table.def.columns {
+        let field = arrow_types::arrow_field(column);
+        let mut metadata = field.metadata().clone();
+        if table.def.is_key(column.id) {
+            metadata.insert(KEY_KEY.to_owned(), String::new());
+        }
+        fields.push(field.with_metadata(metadata));
+    }
+    if seq == SeqColumn::Offered {
+        fields.push(arrow_types::seq_field());
+    }
+    Arc::new(Schema::new(fields))
+}
+
+impl std::fmt::Debug for TableSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TableSource")
+            .field("table", &self.table.def.id)
+            .finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl TableProvider for TableSource {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(
+        &self,
+        filters: &[&Expr],
+    ) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(filters
+            .iter()
+            .map(|filter| filter_pushdown::placement(filter))
+            .collect())
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let projection = match projection {
+            Some(projection) => projection.clone(),
+            None => (0..self.schema.fields().len()).collect(),
+        };
+        let scan = Scan::new(self, self.reader(state).await?, state, projection, filters)?;
+        Ok(Arc::new(TableScan::new(scan, limit)?))
+    }
+}

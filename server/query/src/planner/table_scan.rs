@@ -1,0 +1,404 @@
+//! Reads one slice of a table in one snapshot, as a node of a physical plan.
+//!
+//! Rows are decoded column by column, at most [`BATCH_ROWS`] at a time and only as fast as they are asked for. With a
+//! filter, its columns are decoded first and the others only for rows that pass.
+
+pub(crate) mod index_join_rule;
+mod join_key_lookup;
+mod row_filter;
+mod sequence_ranges;
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::SortOptions;
+use arrow::datatypes::SchemaRef;
+use datafusion::catalog::Session;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr};
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
+use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties,
+    ReplaceChildrenOptions, SortOrderPushdownResult,
+};
+use futures::{StreamExt as _, stream};
+use kalam_engine::Table;
+use kalam_model::{Restriction, SeqRange, TableKind};
+use kalam_store::{Batches, Direction, Finder, Listed, SliceReader, Wanted};
+
+use super::filter_pushdown::{self, SEQ_COLUMN};
+use super::table_provider::TableSource;
+use join_key_lookup::Partner;
+use sequence_ranges::Ranges;
+
+/// What is read, and which of it passes.
+#[derive(Clone)]
+pub(crate) struct Scan {
+    table: Arc<Table>,
+    reader: SliceReader,
+    wanted: Arc<Wanted>,
+    restrictions: Vec<Restriction>,
+    /// The rows that may pass, if a key or index tells.
+    listed: Option<Listed>,
+    /// The other side of a join, whose values name fewer rows.
+    partner: Option<Arc<Partner>>,
+    range: SeqRange,
+    schema: SchemaRef,
+    condition: Option<Arc<dyn PhysicalExpr>>,
+}
+
+impl Scan {
+    pub fn new(
+        source: &TableSource,
+        reader: SliceReader,
+        state: &dyn Session,
+        projection: Vec<usize>,
+        filters: &[Expr],
+    ) -> Result<Self> {
+        use datafusion::catalog::TableProvider as _;
+        let whole = source.schema();
+        let table = Arc::clone(&source.table);
+        let (filter, condition) = row_filter::compile(&whole, state, filters)?.unzip();
+        let restrictions: Vec<_> = filters
+            .iter()
+            .flat_map(|filter| filter_pushdown::restrictions(filter, &table.def))
+            .collect();
+        let finder = Finder {
+            reader: &reader,
+            indexes: &table.indexes,
+            restrictions: &restrictions,
+        };
+        Ok(Self {
+            schema: Arc::new(whole.project(&projection)?),
+            range: Restriction::seqs(&restrictions, &table.def),
+            listed: finder.list(reader.listed_rows_max()).map_err(external)?,
+            restrictions,
+            partner: None,
+            wanted: Arc::new(Wanted {
+                columns: projection,
+
+                filter,
+            }),
+            reader,
+            table,
+            condition,
+        })
+    }
+
+    async fn open(&self, range: SeqRange, direction: Direction) -> Result<Batches> {
+        let joined = match &self.partner {
+            Some(partner) => partner.listed(self).await?,
+            None => None,
+        };
+        self.reader
+            .batches(
+                Arc::clone(&self.wanted),
+                joined.or(self.listed.as_ref()),
+                range,
+                direction,
+            )
+            .map_err(external)
+    }
+
+    fn seq_index(&self) -> Option<usize> {
+        self.schema.index_of(SEQ_COLUMN).ok()
+    }
+}
+
+/// The node of the plan. Each partition gives other rows, in order.
+pub(crate) struct TableScan {
+    scan: Arc<Scan>,
+    ranges: Ranges,
+    partitions: usize,
+    /// Of each partition.
+    limit: Option<usize>,
+    direction: Direction,
+    properties: Arc<PlanProperties>,
+    metrics: ExecutionPlanMetricsSet,
+}
+
+impl TableScan {
+    pub fn new(scan: Scan, limit: Option<usize>) -> Result<Self> {
+        let whole = Ranges::one(scan.range);
+        Self::planned(Arc::new(scan), whole, 1, limit, Direction::Forward)
+    }
+
+    /// The same rows in `count` partitions that are read at the same time. `None` if they cannot be parted, or are too
+    /// few for that.
+    pub fn in_partitions(&self, count: usize) -> Result<Option<Self>> {
+        let scan = &self.scan;
+        // Where ranges begin and end depends on all rows, also those that a permit hides (I16).
+        let is_whole_range = scan.listed.is_none()
+            && scan.reader.permit().is_none()
+            && scan.partner.is_none()
+            && scan.table.def.kind != TableKind::Stream;
+        if !is_whole_range || self.partitions > 1 || self.limit.is_some() {
+            return Ok(None);
+        }
+        Ranges::parted(&scan.reader, &scan.wanted, scan.range, count)
+            .map_err(external)?
+            .map(|ranges| Self::planned(Arc::clone(scan), ranges, count, None, self.direction))
+            .transpose()
+    }
+
+    fn planned(
+        scan: Arc<Scan>,
+        ranges: Ranges,
+        partitions: usize,
+        limit: Option<usize>,
+        direction: Direction,
+    ) -> Result<Self> {
+        let mut equivalence = EquivalenceProperties::new(Arc::clone(&scan.schema));
+        if let Some(index) = scan.seq_index() {
+            let descending = direction == Direction::Reverse;
+            let options = SortOptions {
+                descending,
+                nulls_first: descending,
+            };
+            equivalence.add_ordering([PhysicalSortExpr::new(
+                Arc::new(Column::new(SEQ_COLUMN, index)),
+                options,
+            )]);
+        }
+        let properties = PlanProperties::new(
+            equivalence,
+            Partitioning::UnknownPartitioning(partitions),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        Ok(Self {
+            scan,
+            ranges,
+            partitions,
+            limit,
+            direction,
+            properties: Arc::new(properties),
+            metrics: ExecutionPlanMetricsSet::new(),
+        })
+    }
+
+    /// The same rows in another order or fewer of them.
+    fn changed(
+        &self,
+        limit: Option<usize>,
+        direction: Direction,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let (scan, ranges) = (Arc::clone(&self.scan), self.ranges.anew());
+        let scan = Self::planned(scan, ranges, self.partitions, limit, direction)?;
+        Ok(Arc::new(scan))
+    }
+}
+
+impl std::fmt::Debug for TableScan {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TableScan")
+            .field("table", &self.scan.table.def.id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl DisplayAs for TableScan {
+    /// Names only what the statement itself holds: no user, no rows.
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let scan = &self.scan;
+        let columns = scan
+            .schema
+            .fields()
+            .iter()
+            .map(|field| field.name().as_str())
+            .collect::<Vec<_>>();
+        write!(
+            f,
+            "TableScan: table={}, columns=[{}]",
+            scan.table.def.id,
+            columns.join(", ")
+        )?;
+        if let Some(condition) = &scan.condition {
+            write!(f, ", filter={condition}")?;
+        }
+        if let Some(partner) = &scan.partner {
+            write!(f, ", {partner}")?;
+        } else if let Some(listed) = &scan.listed {
+            write!(f, ", {}", listed.via)?;
+        } else if scan.range != SeqRange::ALL {
+            write!(f, ", _seq={}..={}", scan.range.first, scan.range.last)?;
+        }
+        if self.direction == Direction::Reverse {
+            f.write_str(", reverse")?;
+        }
+        if self.partitions > 1 {
+            write!(f, ", partitions={}", self.partitions)?;
+        }
+        match self.limit {
+            Some(limit) => write!(f, ", limit={limit}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl ExecutionPlan for TableScan {
+    fn name(&self) -> &str {
+        "TableScan"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn apply_expressions(
+        &self,
+        f: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        match &self.scan.condition {
+            Some(condition) => f(condition),
+            None => Ok(TreeNodeRecursion::Continue),
+        }
+    }
+
+    fn replace_children(
+        self: Arc<Self>,
+        _: Vec<Arc<dyn ExecutionPlan>>,
+        _: ReplaceChildrenOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        _: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    /// For another execution, which has all ranges before it again.
+    fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
+        self.changed(self.limit, self.direction)
+    }
+
+    fn with_fetch(&self, limit: Option<usize>) -> Option<Arc<dyn ExecutionPlan>> {
+        self.changed(limit, self.direction).ok()
+    }
+
+    fn fetch(&self) -> Option<usize> {
+        self.limit
+    }
+
+    fn try_pushdown_sort(
+        &self,
+        order: &[PhysicalSortExpr],
+    ) -> Result<SortOrderPushdownResult<Arc<dyn ExecutionPlan>>> {
+        let by_seq = match order {
+            [only] => only
+                .expr
+                .downcast_ref::<Column>()
+                .filter(|column| column.name() == SEQ_COLUMN)
+                .map(|_| only),
+            _ => None,
+        };
+        // A limit counts rows in the order of before.
+        let (Some(by_seq), None) = (by_seq, self.limit) else {
+            return Ok(SortOrderPushdownResult::Unsupported);
+        };
+        let direction = if by_seq.options.descending {
+            Direction::Reverse
+        } else {
+            Direction::Forward
+        };
+        let inner = self.changed(None, direction)?;
+        Ok(SortOrderPushdownResult::Exact { inner })
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        task: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let ranges = if self.partitions > 1 {
+            self.ranges.clone()
+        } else {
+            self.ranges.anew()
+        };
+        let reading = Partition {
+            scan: Arc::clone(&self.scan),
+            direction: self.direction,
+            ranges,
+            batches: None,
+            batch_rows: task.session_config().batch_size(),
+            left: self.limit.unwrap_or(usize::MAX),
+        };
+        let mut batches = stream::try_unfold(reading, Partition::next).boxed().fuse();
+        let metrics = BaselineMetrics::new(&self.metrics, partition);
+        let measured = stream::poll_fn(move |context| {
+            let _timer = metrics.elapsed_compute().timer();
+            metrics.record_poll(batches.poll_next_unpin(context))
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            self.schema(),
+            measured,
+        )))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
+    }
+}
+
+fn external(error: kalam_store::Error) -> DataFusionError {
+    match error {
+        kalam_store::Error::Filter(error) => error
+            .downcast()
+            .map_or_else(DataFusionError::External, |own| *own),
+        error => DataFusionError::External(Box::new(crate::Error::Store(error))),
+    }
+}
+
+/// A scan of one partition under way.
+struct Partition {
+    scan: Arc<Scan>,
+    direction: Direction,
+    ranges: Ranges,
+    /// Of the range that was taken last.
+    batches: Option<Batches>,
+    batch_rows: usize,
+    /// Rows that may still be given.
+    left: usize,
+}
+
+impl Partition {
+    /// The next rows that pass; `None` at the end.
+    async fn next(mut self) -> Result<Option<(RecordBatch, Self)>> {
+        while self.left > 0 {
+            let Some(batches) = &mut self.batches else {
+                let Some(range) = self.ranges.take(self.direction) else {
+                    break;
+                };
+                self.batches = Some(self.scan.open(range, self.direction).await?);
+                continue;
+            };
+            match batches
+                .next(self.batch_rows, self.left)
+                .await
+                .map_err(external)?
+            {
+                None => self.batches = None,
+                // Lets others run, and a cancelled query end, while a filter passes nothing.
+                Some(columns) if columns.rows == 0 => kalam_segment::give_way().await,
+                Some(columns) => {
+                    self.left -= columns.rows;
+                    return Ok(Some((row_filter::batch(&self.scan.schema, columns)?, self)));
+                }
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,149 @@
+//! DataFusion's conditions as the store takes them: one closure for rows, one for bounds.
+
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
+
+use arrow::array::{
+    ArrayRef, AsArray as _, BooleanArray, RecordBatch, RecordBatchOptions, UInt64Array,
+};
+use arrow::datatypes::SchemaRef;
+use datafusion::catalog::Session;
+use datafusion::common::pruning::PruningStatistics;
+use datafusion::common::{Column, DFSchema, DataFusionError, Result, ScalarValue};
+use datafusion::logical_expr::Expr;
+use datafusion::logical_expr::utils::conjunction;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_optimizer::pruning::{PruningPredicate, PruningPredicateBuilder};
+use kalam_segment::{ColumnBounds, Nulls};
+use kalam_store::{Bounds, Columns, Filter};
+
+use crate::planner::filter_pushdown;
+
+/// The filter, and its condition for EXPLAIN. `None` without conditions.
+pub(super) fn compile(
+    whole: &SchemaRef,
+    state: &dyn Session,
+    filters: &[Expr],
+) -> Result<Option<(Filter, Arc<dyn PhysicalExpr>)>> {
+    let Some(condition) = conjunction(filters.iter().cloned()) else {
+        return Ok(None);
+    };
+    let mut columns = Vec::new();
+    for column in condition.column_refs() {
+        columns.push(whole.index_of(&column.name)?);
+    }
+    columns.sort_unstable();
+    columns.dedup();
+    let schema = Arc::new(whole.project(&columns)?);
+    let names = DFSchema::try_from(Arc::clone(&schema))?;
+    let condition = state.create_physical_expr(condition, &names)?;
+
+    let for_bounds: Vec<_> = filters
+        .iter()
+        .filter(|filter| filter_pushdown::is_for_bounds(filter))
+        .collect();
+    let for_bounds = if for_bounds.len() == filters.len() {
+        Some(Arc::clone(&condition))
+    } else {
+        conjunction(for_bounds.into_iter().cloned())
+            .map(|part| state.create_physical_expr(part, &names))
+            .transpose()?
+    };
+    let pruning = for_bounds.map(|condition| Pruning {
+        condition,
+        schema: Arc::clone(&schema),
+        predicate: OnceLock::new(),
+    });
+    let shown = Arc::clone(&condition);
+    let filter = Filter {
+        columns,
+        passes: Box::new(move |columns| Ok(passes(&*condition, &batch(&schema, columns)?)?)),
+        may_pass: pruning
+            .map(|pruning| Box::new(move |bounds: &Bounds| Ok(pruning.may_pass(bounds)?)) as _),
+    };
+    Ok(Some((filter, shown)))
+}
+
+pub(super) fn batch(schema: &SchemaRef, columns: Columns) -> Result<RecordBatch> {
+    let options = RecordBatchOptions::new().with_row_count(Some(columns.rows));
+    Ok(RecordBatch::try_new_with_options(
+        Arc::clone(schema),
+        columns.arrays,
+        &options,
+    )?)
+}
+
+fn passes(condition: &dyn PhysicalExpr, rows: &RecordBatch) -> Result<BooleanArray> {
+    let passed = condition.evaluate(rows)?.into_array(rows.num_rows())?;
+    passed
+        .as_boolean_opt()
+        .cloned()
+        .ok_or_else(|| DataFusionError::Plan("a filter must be a BOOLEAN".to_owned()))
+}
+
+struct Pruning {
+    condition: Arc<dyn PhysicalExpr>,
+    schema: SchemaRef,
+    /// Made when the first segment is met. `None` if DataFusion can rule nothing out by the condition.
+    predicate: OnceLock<Option<Arc<PruningPredicate>>>,
+}
+
+impl Pruning {
+    fn may_pass(&self, bounds: &Bounds) -> Result<Vec<bool>> {
+        let make = || {
+            PruningPredicateBuilder::new()
+                .with_file_schema(Arc::clone(&self.schema))
+                .build(Arc::clone(&self.condition))
+        };
+        match self.predicate.get_or_init(make) {
+            Some(predicate) => predicate.prune(&Statistics {
+                bounds,
+                schema: &self.schema,
+            }),
+            None => Ok(vec![true; bounds.sets]),
+        }
+    }
+}
+
+/// DataFusion asks only whether no or all values are NULL, so each set passes for two rows.
+struct Statistics<'a> {
+    bounds: &'a Bounds,
+    schema: &'a SchemaRef,
+}
+
+impl Statistics<'_> {
+    fn of(&self, column: &Column) -> Option<&ColumnBounds> {
+        self.bounds.columns[self.schema.index_of(&column.name).ok()?].as_ref()
+    }
+}
+
+impl PruningStatistics for Statistics<'_> {
+    fn min_values(&self, column: &Column) -> Option<ArrayRef> {
+        Some(Arc::clone(&self.of(column)?.min))
+    }
+
+    fn max_values(&self, column: &Column) -> Option<ArrayRef> {
+        Some(Arc::clone(&self.of(column)?.max))
+    }
+
+    fn num_containers(&self) -> usize {
+        self.bounds.sets
+    }
+
+    fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
+        let counts = self.of(column)?.nulls.iter().map(|nulls| match nulls {
+            Nulls::None => 0,
+            Nulls::Unknown => 1,
+            Nulls::All => 2,
+        });
+        Some(Arc::new(UInt64Array::from_iter_values(counts)))
+    }
+
+    fn row_counts(&self) -> Option<ArrayRef> {
+        Some(Arc::new(UInt64Array::from_value(2, self.bounds.sets)))
+    }
+
+    fn contained(&self, _: &Column, _: &HashSet<ScalarValue>) -> Option<BooleanArray> {
+        None
+    }
+}

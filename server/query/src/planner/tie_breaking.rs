@@ -1,0 +1,121 @@
+//! Rows that ORDER BY leaves equal, where LIMIT cuts between them.
+//!
+//! They come in the order of their keys, as in live queries. So a page has the same rows each time, and with OFFSET no row
+//! is on two pages or on none.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    self, Expr, Ident, ObjectName, OrderByExpr, OrderByKind, OrderByOptions, Query, Select,
+    SelectItem, SetExpr, TableFactor,
+};
+use kalam_dialect::{FunctionKind, folded};
+use kalam_sql::plain::Shape;
+
+use super::filter_pushdown::SEQ_COLUMN;
+
+/// Adds the key of its first table to the order of a plain query that has a LIMIT. `key_of` returns the primary key
+/// columns of a table.
+pub(crate) fn settle<'a>(
+    query: &mut Query,
+    key_of: impl FnOnce(&ObjectName) -> Option<Vec<&'a str>>,
+    kind_of: impl Fn(&str) -> FunctionKind,
+) {
+    if query.limit_clause.is_none() || Shape::of(query).is_none() {
+        return;
+    }
+    let (SetExpr::Select(select), Some(order_by)) = (&*query.body, &mut query.order_by) else {
+        return;
+    };
+    let OrderByKind::Expressions(terms) = &mut order_by.kind else {
+        return;
+    };
+    let Some((name, qualifier)) = source(select) else {
+        return;
+    };
+    let Some(mut key) = key_of(name) else { return };
+    if gathers(&select.projection, &kind_of) || gathers(&*terms, &kind_of) {
+        return;
+    }
+    let named = terms
+        .iter()
+        .filter_map(|term| column_of(&term.expr, select, &qualifier))
+        .collect::<Vec<_>>();
+    if named.iter().any(|name| name == SEQ_COLUMN) {
+        return;
+    }
+    if key.is_empty() {
+        key.push(SEQ_COLUMN);
+    }
+    if key.iter().any(|column| is_renamed(select, column)) {
+        return;
+    }
+    key.retain(|column| !named.iter().any(|name| name == column));
+    terms.extend(key.into_iter().map(|column| by(&qualifier, column)));
+}
+
+/// The table of the query, and how its columns are told from others of the same name.
+fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
+    let TableFactor::Table { name, alias, .. } = &select.from.first()?.relation else {
+        return None;
+    };
+    let qualifier = match alias {
+        Some(alias) => vec![alias.name.clone()],
+        None => name
+            .0
+            .iter()
+            .map(|part| part.as_ident().cloned())
+            .collect::<Option<_>>()?,
+    };
+    Some((name, qualifier))
+}
+
+/// Whether functions make one row of several.
+fn gathers(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKind) -> bool {
+    let found = ast::visit_expressions(expressions, |expr| {
+        let Expr::Function(function) = expr else {
+            return ControlFlow::Continue(());
+        };
+        let name = function.name.0.last().and_then(|part| part.as_ident());
+        let kind = name.map(|name| kind_of(&folded(name)));
+        if function.over.is_none() && kind != Some(FunctionKind::Scalar) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    });
+    found.is_break()
+}
+
+/// The column of the table that a term of the order is.
+fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String> {
+    match term {
+        Expr::Identifier(name) if select.from[0].joins.is_empty() => {
+            Some(folded(name)).filter(|name| !is_renamed(select, name))
+        }
+        Expr::CompoundIdentifier(parts) => match &parts[..] {
+            [.., table, name] if Some(folded(table)) == qualifier.last().map(folded) => {
+                Some(folded(name))
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Whether a result column has the name of something else. The planner then cannot order by a column of that name.
+fn is_renamed(select: &Select, column: &str) -> bool {
+    select.projection.iter().any(
+        |item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == column),
+    )
+}
+
+fn by(qualifier: &[Ident], column: &str) -> OrderByExpr {
+    let column = Ident::with_quote('"', column);
+    let parts = qualifier.iter().cloned().chain([column]).collect();
+    OrderByExpr {
+        expr: Expr::CompoundIdentifier(parts),
+        options: OrderByOptions::default(),
+        with_fill: None,
+    }
+}

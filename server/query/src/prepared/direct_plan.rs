@@ -1,0 +1,64 @@
+//! The compiled form of a simple query that can run without DataFusion.
+
+use std::sync::Arc;
+
+use kalam_engine::{Catalog, Table};
+use kalam_link_core::Field;
+use kalam_model::{Namespace, TableId};
+use kalam_sql::ast;
+use kalam_sql::plain::{PlainQuery, Shape};
+
+use crate::names::table_lookup;
+use crate::output::result::EncodedColumns;
+
+/// A query compiled for one version of its tables. It holds no scope, user or time (I8).
+pub(crate) struct DirectPlan {
+    pub tables: Vec<Arc<Table>>,
+    /// `None` if only the planner understands it.
+    pub query: Option<PlainQuery>,
+    pub columns: EncodedColumns,
+}
+
+/// The tables of a query that has the shape of a plain one; none of any other.
+pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableId> {
+    let ids = |shape: Shape<'_>| {
+        shape
+            .tables
+            .iter()
+            .map(|(table, _)| table_lookup::table_id(namespace, table))
+            .collect()
+    };
+    Shape::of(query).and_then(ids).unwrap_or_default()
+}
+
+impl DirectPlan {
+    /// `None` unless `ids`, from [`tables_of`], are tables.
+    pub fn compile(catalog: &Catalog, ids: &[TableId], query: &ast::Query) -> Option<Self> {
+        ids.first()?;
+        let tables: Vec<_> = ids
+            .iter()
+            .map(|id| catalog.table(id).cloned())
+            .collect::<Option<_>>()?;
+        let query = PlainQuery::compile(
+            &Shape::of(query)?,
+            &Vec::from_iter(tables.iter().map(|table| &*table.def)),
+        );
+        let columns = query
+            .as_ref()
+            .map(|query| query.fields.clone().into())
+            .unwrap_or_default();
+        Some(Self {
+            tables,
+            query,
+            columns,
+        })
+    }
+
+    pub fn is_current(&self, catalog: &Catalog) -> bool {
+        self.tables.iter().all(|table| catalog.is_current(table))
+    }
+
+    pub fn fields(&self) -> &[Field] {
+        &self.columns
+    }
+}

@@ -1,0 +1,94 @@
+//! Compiled filters that select rows by their whole primary key.
+
+use kalam_engine::Table;
+use kalam_link_core::SeqId;
+use kalam_model::{Row, RowKey};
+use kalam_sql::ast;
+use kalam_sql::{ColumnScope, EvalContext, Expr, PointFilter, RowValues};
+use kalam_store::key;
+
+use super::row_projection::mentions_seq;
+use crate::error::Error;
+use crate::request::statement_env::Call;
+use crate::write_set::Found;
+
+/// A filter that names rows by their whole key.
+pub(crate) struct KeyFilter {
+    key: PointFilter,
+    rest: Conditions,
+    uses_seq: bool,
+}
+
+/// What rows must fulfil besides where they lie.
+struct Conditions(Vec<Expr>);
+
+impl KeyFilter {
+    /// `None` if a scan has to find the rows.
+    pub fn compile(
+        filter: &ast::Expr,
+        table: &Table,
+        alias: Option<&str>,
+    ) -> Result<Option<Self>, Error> {
+        let Some(key) = kalam_sql::primary_key_lookup(filter, &table.def, alias) else {
+            return Ok(None);
+        };
+        let scope = ColumnScope::Table {
+            table: &table.def,
+            alias,
+        };
+        let rest = Conditions::compile(&key.rest, &scope)?;
+        Ok(rest.map(|rest| Self {
+            key,
+            rest,
+            uses_seq: mentions_seq(filter),
+        }))
+    }
+
+    /// The keys that are named, each once and in order. `None` if only a comparison by the planner can tell.
+    pub fn keys(&self, call: &Call<'_>) -> Result<Option<Vec<RowKey>>, Error> {
+        let Some(keys) = self.key.keys(&call.eval())? else {
+            return Ok(None);
+        };
+        Ok(keys
+            .iter()
+            .map(|values| key::encode_key(&values.iter().collect::<Vec<_>>()))
+            .collect())
+    }
+
+    /// Whether the row fulfils the rest of the filter. The planner may find out instead if the error
+    /// [is for it](kalam_sql::Error::is_for_planner).
+    pub fn accepts(&self, found: &Found, context: &EvalContext<'_>) -> Result<bool, Error> {
+        let seq = found.seq_for(self.uses_seq)?;
+        Ok(self.rest.accept(&found.row, seq, context)?)
+    }
+}
+
+impl Conditions {
+    /// `None` if the planner has to evaluate one of them.
+    pub fn compile(parts: &[ast::Expr], scope: &ColumnScope<'_>) -> Result<Option<Self>, Error> {
+        let mut compiled = Vec::with_capacity(parts.len());
+        for part in parts {
+            match kalam_sql::compile(part, scope) {
+                Ok(part) => compiled.push(part),
+                Err(kalam_sql::Error::NotSimple(_)) => return Ok(None),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(Some(Self(compiled)))
+    }
+
+    pub fn accept(
+        &self,
+        row: &Row,
+        seq: SeqId,
+        context: &EvalContext<'_>,
+    ) -> Result<bool, kalam_sql::Error> {
+        let values = RowValues::new(&row.0, seq);
+        for part in &self.0 {
+            if !part.is_true(&values, context)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}

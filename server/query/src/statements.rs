@@ -1,0 +1,12 @@
+//! Executes every statement other than SELECT and EXPLAIN.
+
+pub(crate) mod api_keys;
+pub(crate) mod cold_tier;
+pub(crate) mod ddl;
+pub(crate) mod dml;
+pub(crate) mod kill_query;
+pub(crate) mod live_queries;
+pub(crate) mod saved_queries;
+pub(crate) mod topics;
+pub(crate) mod transaction;
+pub(crate) mod users;

@@ -1,0 +1,86 @@
+//! CREATE API KEY, DROP API KEY and SHOW API KEYS: for those who manage the key's account.
+//!
+//! The answer of CREATE is the only place where a key ever stands. Answers of such statements are not remembered for a
+//! `request_id`.
+
+use kalam_engine::users::NewApiKey;
+use kalam_link_core::{DataType, Value};
+use kalam_model::Timestamp;
+use kalam_sql::api_key::ApiKeyStatement;
+
+use super::users::{managed, require_admin, require_rank};
+use crate::error::Error;
+use crate::output::result::{self, Answer};
+use crate::request::statement_env::Call;
+use crate::system::api_keys;
+
+const CREATED: &[(&str, DataType)] = &[
+    ("name", DataType::Text),
+    ("user_id", DataType::Text),
+    ("api_key", DataType::Text),
+    ("expires_at", DataType::DateTime),
+];
+
+pub(crate) async fn run(call: &Call<'_>, statement: &ApiKeyStatement) -> Result<Answer, Error> {
+    require_admin(call, "manage API keys")?;
+    match statement {
+        ApiKeyStatement::Create {
+            name,
+            user,
+            expires_at,
+        } => create(call, name, user, *expires_at).await,
+        ApiKeyStatement::Drop { name, if_exists } => {
+            let dropped = match remove(call, name).await {
+                Ok(()) => Ok(()),
+                Err(Error::Engine(error)) => Err(error),
+                Err(other) => return Err(other),
+            };
+            call.dropped(&format!("API key '{name}'"), *if_exists, dropped)
+        }
+        ApiKeyStatement::Show => {
+            let rows = api_keys::rows(&call.inner.engine.snapshot(), call.now)?;
+            let fields = result::fields(api_keys::COLUMNS);
+            Ok(result::rows(&call.caller.user, fields, &rows))
+        }
+    }
+}
+
+async fn create(
+    call: &Call<'_>,
+    name: &str,
+    user: &str,
+    expires_at: Option<Timestamp>,
+) -> Result<Answer, Error> {
+    let account = managed(call, user)?;
+    let creator = call.caller.actor.as_ref().unwrap_or(&call.caller.user);
+    let new = NewApiKey {
+        name: name.to_owned(),
+        created_by: creator.clone(),
+        expires_at,
+    };
+    let users = call.inner.engine.users();
+    let key = users.create_api_key(&account, new, call.now).await?;
+    call.audit("CREATE_API_KEY", &format!("{name} for {user}"), "success")
+        .await?;
+    let row = vec![
+        Value::Text(name.to_owned()),
+        Value::Text(user.to_owned()),
+        Value::Text(key),
+        expires_at.map_or(Value::Null, |end| Value::DateTime(end.0)),
+    ];
+    Ok(Answer {
+        message: Some(format!("API key '{name}' created: it is shown this once")),
+        ..result::rows(&call.caller.user, result::fields(CREATED), &[row])
+    })
+}
+
+async fn remove(call: &Call<'_>, name: &str) -> Result<(), Error> {
+    let users = call.inner.engine.users();
+    let key = users.api_key_by_name(name)?;
+    if let Some(account) = users.get(&key.user)? {
+        require_rank(call, account.role)?;
+    }
+    users.drop_api_key(&key).await?;
+    let target = format!("{name} for {}", key.user);
+    call.audit("DROP_API_KEY", &target, "success").await
+}

@@ -1,0 +1,429 @@
+//! ALTER TABLE: each change makes a new version of the definition; rows stay as they were written.
+
+mod backfill;
+
+use std::sync::Arc;
+
+use kalam_engine::Table;
+use kalam_link_core::{DataType, Value};
+use kalam_model::name::check_new_identifier;
+use kalam_model::{Action, ColumnId, TableDef, TableKind, WriteCommand};
+use kalam_sql::statement::{AlterTable, IfExists, NewColumn, NewOptions, TableRef};
+use kalam_sql::{COLUMNS_MAX, coerce};
+use kalam_store::{RowSearch, stream};
+
+use super::views::dependents;
+use super::{column_definition, require, show_tables, tables};
+use crate::error::Error;
+use crate::output::result::Answer;
+use crate::prepared::single_table_plan;
+use crate::request::statement_env::Call;
+
+/// Tries when others alter the same table at the same time.
+pub(super) const TRIES_MAX: u32 = 8;
+
+pub(crate) async fn run(
+    call: &Call<'_>,
+    reference: &TableRef,
+    change: &AlterTable,
+) -> Result<Answer, Error> {
+    require(call, Action::ChangeTable)?;
+    let table = tables::changeable(call, reference)?;
+    let outcome = match change {
+        AlterTable::AddColumn {
+            column: new,
+            if_exists,
+        } if table.def.column_index(&new.name).is_none() => {
+            check_new_identifier(&new.name)?;
+            let column = column_definition::define(call, table.def.next_column, new)?;
+            if backfill::is_needed(&column)? {
+                backfill::add_column(call, reference, new, &column, *if_exists).await?
+            } else {
+                apply(call, reference, change).await?
+            }
+        }
+        AlterTable::RenameColumn { .. } => {
+            dependents::bind_to(call, &table.def).await?;
+            apply(call, reference, change).await?
+        }
+        _ => apply(call, reference, change).await?,
+    };
+    match outcome {
+        Outcome::Unchanged(message) => Ok(call.message(message)),
+        Outcome::Altered(table) => {
+            let id = &table.def.id;
+            call.audit("ALTER_TABLE", &id.to_string(), "success")
+                .await?;
+            let message = format!("Table '{id}' altered successfully");
+            Ok(dependents::report(call, message, |changed| changed == id).await)
+        }
+    }
+}
+
+/// The result of one change.
+enum Outcome {
+    /// IF [NOT] EXISTS made it a no-op, which the message explains.
+    Unchanged(String),
+    Altered(Arc<Table>),
+}
+
+/// Commits one change as a new version of the table.
+async fn apply(
+    call: &Call<'_>,
+    reference: &TableRef,
+    change: &AlterTable,
+) -> Result<Outcome, Error> {
+    for _ in 0..TRIES_MAX {
+        let mut table = tables::changeable(call, reference)?;
+        let mut early = None;
+        // Writes stay out from the check of the rows until the new version holds.
+        let gate = if may_judge_rows(change) {
+            early = check_segments(call, &table, change).await?;
+            let gate = call
+                .within(call.inner.engine.table_gate_write(&table))
+                .await?;
+            table = tables::changeable(call, reference)?;
+            Some(gate)
+        } else {
+            None
+        };
+        let altered = match altered(call, &table, change)? {
+            Altered::Nothing(message) => return Ok(Outcome::Unchanged(message)),
+            Altered::Changed { def, check } => {
+                check_rows(call, &table, check, early).await?;
+                call.inner.engine.alter_table(*def).await
+            }
+        };
+        drop(gate);
+        match altered {
+            Ok(table) => return Ok(Outcome::Altered(table)),
+            Err(kalam_engine::Error::Conflict) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Error::Conflict)
+}
+
+/// What a change asks for.
+enum Altered {
+    /// IF [NOT] EXISTS, and nothing is to be done.
+    Nothing(String),
+    Changed {
+        def: Box<TableDef>,
+        check: RowCheck,
+    },
+}
+
+/// What must be true of the rows that are there.
+enum RowCheck {
+    None,
+    /// A column without a value for old rows becomes NOT NULL.
+    NoRows {
+        column: String,
+    },
+    NoNulls {
+        column: ColumnId,
+        name: String,
+    },
+}
+
+fn may_judge_rows(change: &AlterTable) -> bool {
+    match change {
+        AlterTable::AddColumn { column, .. } => !column.nullable,
+        AlterTable::ModifyColumn { nullable, .. } => *nullable == Some(false),
+        AlterTable::SetNullable { nullable, .. } => !nullable,
+        AlterTable::DropColumn { .. }
+        | AlterTable::RenameColumn { .. }
+        | AlterTable::SetDefault { .. }
+        | AlterTable::SetOptions(_) => false,
+    }
+}
+
+/// The table as it is, to be changed and stored.
+pub(super) fn next_version(call: &Call<'_>, table: &Table) -> TableDef {
+    let mut def = TableDef::clone(&table.def);
+    def.schema_version += 1;
+    def.updated_at = call.now;
+    def
+}
+
+fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altered, Error> {
+    let mut def = next_version(call, table);
+    let check = match change {
+        AlterTable::AddColumn { column, if_exists } => {
+            if def.column_index(&column.name).is_some() {
+                return match if_exists {
+                    IfExists::Ignore => Ok(Altered::Nothing(format!(
+                        "Column '{}' already exists",
+                        column.name
+                    ))),
+                    IfExists::Fail => Err(Error::AlreadyExists {
+                        kind: "column",
+                        name: column.name.clone(),
+                    }),
+                };
+            }
+            add_column(call, &mut def, column)?
+        }
+        AlterTable::DropColumn { name, if_exists } => {
+            if def.column_index(name).is_none() && *if_exists == IfExists::Ignore {
+                return Ok(Altered::Nothing(format!("Column '{name}' not found")));
+            }
+            drop_column(table, &mut def, name)?;
+            RowCheck::None
+        }
+        AlterTable::ModifyColumn {
+            name,
+            data_type,
+            max_chars,
+            nullable,
+        } => {
+            modify_column(call, table, &mut def, name, *data_type, *max_chars)?;
+            match nullable {
+                Some(nullable) => set_nullable(table, &mut def, name, *nullable)?,
+                None => RowCheck::None,
+            }
+        }
+        AlterTable::RenameColumn { from, to } => {
+            check_new_identifier(to)?;
+            let index = single_table_plan::column(from, table)?;
+            if def.column_index(to).is_some() {
+                return Err(Error::AlreadyExists {
+                    kind: "column",
+                    name: to.clone(),
+                });
+            }
+            def.columns[index].name.clone_from(to);
+            RowCheck::None
+        }
+        AlterTable::SetNullable { name, nullable } => {
+            set_nullable(table, &mut def, name, *nullable)?
+        }
+        AlterTable::SetDefault { name, default } => {
+            let index = single_table_plan::column(name, table)?;
+            match default {
+                Some(default) => {
+                    column_definition::set_default(call, &mut def.columns[index], default)?
+                }
+                None => def.columns[index].default = None,
+            }
+            RowCheck::None
+        }
+        AlterTable::SetOptions(options) => {
+            set_options(call, &mut def, options)?;
+            RowCheck::None
+        }
+    };
+    Ok(Altered::Changed {
+        def: Box::new(def),
+        check,
+    })
+}
+
+/// Existing rows get the default as evaluated now, unless it needs a backfill.
+fn add_column(call: &Call<'_>, def: &mut TableDef, new: &NewColumn) -> Result<RowCheck, Error> {
+    check_new_identifier(&new.name)?;
+    if def.columns.len() >= COLUMNS_MAX {
+        return Err(Error::definition(
+            &def.id,
+            format!("a table has at most {COLUMNS_MAX} columns"),
+        ));
+    }
+    let mut column = column_definition::define(call, def.next_column, new)?;
+    if !backfill::is_needed(&column)? {
+        column.initial = column_definition::default_value(call, &column)?;
+    }
+    let check = if !column.nullable && column.initial.is_null() {
+        RowCheck::NoRows {
+            column: column.name.clone(),
+        }
+    } else {
+        RowCheck::None
+    };
+    def.next_column = ColumnId(def.next_column.0 + 1);
+    def.columns.push(column);
+    Ok(check)
+}
+
+fn drop_column(table: &Table, def: &mut TableDef, name: &str) -> Result<(), Error> {
+    let index = single_table_plan::column(name, table)?;
+    if def.is_key(def.columns[index].id) {
+        return Err(Error::KeyColumn {
+            column: name.to_owned(),
+        });
+    }
+    if let Some(holder) = table
+        .indexes
+        .iter()
+        .find(|other| other.has_column(def.columns[index].id))
+    {
+        return Err(Error::IndexedColumn {
+            column: name.to_owned(),
+            index: format!("{}.{}", def.id.namespace, holder.name),
+        });
+    }
+    if def.columns.len() == 1 {
+        return Err(Error::definition(
+            &def.id,
+            "a table needs at least one column",
+        ));
+    }
+    def.columns.remove(index);
+    Ok(())
+}
+
+fn modify_column(
+    call: &Call<'_>,
+    table: &Table,
+    def: &mut TableDef,
+    name: &str,
+    data_type: DataType,
+    max_chars: Option<u32>,
+) -> Result<(), Error> {
+    let index = single_table_plan::column(name, table)?;
+    let is_key = def.is_key(def.columns[index].id);
+    let column = &mut def.columns[index];
+    let same = column.data_type == data_type && column.max_chars == max_chars;
+    if is_key && !same {
+        return Err(Error::KeyColumn {
+            column: name.to_owned(),
+        });
+    }
+    let longer = match (column.max_chars, max_chars) {
+        (_, None) => true,
+        (Some(old), Some(new)) => old <= new,
+        (None, Some(_)) => false,
+    };
+    if !kalam_store::widens(column.data_type, data_type) || !longer {
+        let shown = max_chars.map_or_else(
+            || data_type.to_string(),
+            |chars| format!("VARCHAR({chars})"),
+        );
+        let reason = format!(
+            "{} cannot become {shown}: a column only gets wider",
+            show_tables::shown_type(column)
+        );
+        return Err(Error::definition(name, reason));
+    }
+    column.data_type = data_type;
+    column.max_chars = max_chars;
+    column.initial = coerce(std::mem::replace(&mut column.initial, Value::Null), column)?;
+    column_definition::default_value(call, column).map(drop)
+}
+
+fn set_nullable(
+    table: &Table,
+    def: &mut TableDef,
+    name: &str,
+    nullable: bool,
+) -> Result<RowCheck, Error> {
+    let index = single_table_plan::column(name, table)?;
+    let id = def.columns[index].id;
+    if nullable && def.is_key(id) {
+        return Err(Error::KeyColumn {
+            column: name.to_owned(),
+        });
+    }
+    let was = std::mem::replace(&mut def.columns[index].nullable, nullable);
+    if was && !nullable {
+        return Ok(RowCheck::NoNulls {
+            column: id,
+            name: name.to_owned(),
+        });
+    }
+    Ok(RowCheck::None)
+}
+
+fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
+    let mut options = tables::options(call, &def.id, def.kind, &def.options, new)?;
+    if def.kind == TableKind::Stream && options.access_level != def.options.access_level {
+        let reason =
+            "the access level of a STREAM table decides where its rows are and cannot change";
+        return Err(Error::definition(&def.id, reason));
+    }
+    let changes_level = options.access_level != def.options.access_level
+        || new
+            .write_level
+            .is_some_and(|level| level != def.write_level());
+    if def.policies.is_some() && changes_level {
+        let reason = "its policies decide what users may do, not ACCESS_LEVEL or WRITE_LEVEL";
+        return Err(Error::definition(&def.id, reason));
+    }
+    if options.ttl_seconds > def.options.ttl_seconds {
+        // Hides rows that there are, and none to come, though the clock may be ahead now.
+        let next = call.inner.engine.last_seq()?.next(0);
+        options.expired_below = Some(stream::floor_of(&def.options, call.now).min(next));
+    }
+    def.options = options;
+    Ok(())
+}
+
+impl RowCheck {
+    /// What to look for as the table is now, and what to say if it is found.
+    fn search(self, call: &Call<'_>, table: &Table) -> Option<(RowSearch, Error)> {
+        let (null_column, error) = match self {
+            Self::None => return None,
+            Self::NoRows { column } => (None, Error::NoValueForRows { column }),
+            Self::NoNulls { column, name } => (
+                table
+                    .def
+                    .columns
+                    .iter()
+                    .position(|other| other.id == column),
+                Error::NullsPresent { column: name },
+            ),
+        };
+        let search = RowSearch {
+            snapshot: call.inner.engine.snapshot(),
+            layouts: Arc::clone(&table.layouts),
+            null_column,
+            now: call.now,
+        };
+        Some((search, error))
+    }
+}
+
+/// Looks at the cold rows while writes still go on: a bucket may take its time.
+async fn check_segments(
+    call: &Call<'_>,
+    table: &Table,
+    change: &AlterTable,
+) -> Result<Option<RowSearch>, Error> {
+    let Altered::Changed { check, .. } = altered(call, table, change)? else {
+        return Ok(None);
+    };
+    let Some((search, error)) = check.search(call, table) else {
+        return Ok(None);
+    };
+    let early = search.clone();
+    if call.blocking(move || search.finds_early()).await? {
+        Err(error)
+    } else {
+        Ok(Some(early))
+    }
+}
+
+/// Looks at every other row of every scope that has not expired.
+async fn check_rows(
+    call: &Call<'_>,
+    table: &Table,
+    check: RowCheck,
+    early: Option<RowSearch>,
+) -> Result<(), Error> {
+    if !matches!(check, RowCheck::None) {
+        // A write whose client went away has let go of the gate but may still wait in the queue: this one waits behind it.
+        let last = WriteCommand {
+            time: call.now,
+            ..WriteCommand::default()
+        };
+        call.inner.engine.write(last).await?;
+    }
+    let Some((search, error)) = check.search(call, table) else {
+        return Ok(());
+    };
+    if call.blocking(move || search.finds(early.as_ref())).await? {
+        Err(error)
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Backfills a new column whose default differs per row or per user, with one UPDATE for each slice.
+//!
+//! Other defaults need no backfill: existing rows read the column's `initial` value.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use kalam_engine::Table;
+use kalam_model::{Caller, ColumnDef, Role, Scope, TableKind};
+use kalam_sql::statement::{AlterTable, IfExists, NewColumn, TableRef};
+use kalam_store::RowSearch;
+use kalam_store::list_slices::{Census, Having};
+
+use super::{Outcome, apply};
+use crate::error::Error;
+use crate::prepared::statement_cache::Prepared;
+use crate::request::statement_env::Call;
+use crate::statements::ddl::tables;
+use crate::statements::dml;
+
+/// Limits of a backfill, which has to finish within the statement's timeout.
+const ROWS_MAX: u64 = 100_000;
+const USERS_MAX: usize = 10_000;
+
+/// Concurrent updates share their fsyncs.
+const CONCURRENT_UPDATES: usize = 32;
+
+/// Whether the column's default differs per row or per user.
+pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
+    let default = kalam_sql::compile_default(column)?;
+    Ok(default.is_some_and(|default| default.is_volatile() || default.reads_user()))
+}
+
+/// Adds the column as nullable, backfills it, and then makes it NOT NULL if requested. A failure drops the column again.
+pub(super) async fn add_column(
+    call: &Call<'_>,
+    reference: &TableRef,
+    new: &NewColumn,
+    column: &ColumnDef,
+    if_exists: IfExists,
+) -> Result<Outcome, Error> {
+    let table = tables::changeable(call, reference)?;
+    scopes(call, &table, column).await?;
+    let nullable = NewColumn {
+        nullable: true,
+        ..new.clone()
+    };
+    let add = AlterTable::AddColumn {
+        column: nullable,
+        if_exists,
+    };
+    let table = match apply(call, reference, &add).await? {
+        Outcome::Altered(table) => table,
+        unchanged @ Outcome::Unchanged(_) => return Ok(unchanged),
+    };
+    let Err(error) = complete(call, reference, &table, column).await else {
+        return Ok(Outcome::Altered(table));
+    };
+    let undo = AlterTable::DropColumn {
+        name: column.name.clone(),
+        if_exists: IfExists::Ignore,
+    };
+    apply(call, reference, &undo).await?;
+    Err(match error {
+        Error::Backfill { .. } => error,
+        other => rejection(&table, column, other.to_string()),
+    })
+}
+
+async fn complete(
+    call: &Call<'_>,
+    reference: &TableRef,
+    table: &Table,
+    column: &ColumnDef,
+) -> Result<(), Error> {
+    // Listed again: a user may have written a first row before the column was added.
+    let scopes = scopes(call, table, column).await?;
+    let update = Prepared::of(&update_statement(table, column))?;
+    for scopes in scopes.chunks(CONCURRENT_UPDATES) {
+        let updates = Vec::from_iter(scopes.iter().map(|scope| run_update(call, &update, scope)));
+        join_all(updates)
+            .await
+            .into_iter()
+            .collect::<Result<(), _>>()?;
+    }
+    if !column.nullable {
+        let not_null = AlterTable::SetNullable {
+            name: column.name.clone(),
+            nullable: false,
+        };
+        apply(call, reference, &not_null).await?;
+    }
+    Ok(())
+}
+
+/// Runs the update as the owner of the rows, so that `CURRENT_USER()` returns the owner.
+async fn run_update(call: &Call<'_>, update: &Prepared, scope: &Scope) -> Result<(), Error> {
+    let caller = match scope {
+        Scope::Shared => call.caller.clone(),
+        Scope::User(owner) => Caller {
+            actor: Some(call.caller.user.clone()),
+            ..Caller::new(owner.clone(), Role::Dba)
+        },
+    };
+    let call = Call {
+        caller: &caller,
+        ..call.clone()
+    };
+    Box::pin(dml::run_one(&call, update, &update.parsed.statement, None)).await?;
+    Ok(())
+}
+
+/// The slices that have rows. Fails if they cannot be backfilled.
+async fn scopes(call: &Call<'_>, table: &Table, column: &ColumnDef) -> Result<Vec<Scope>, Error> {
+    let reject = |reason: &str| Err(rejection(table, column, reason.to_owned()));
+    let snapshot = call.inner.engine.snapshot();
+    if table.def.kind == TableKind::Stream {
+        let search = RowSearch {
+            snapshot,
+            layouts: Arc::clone(&table.layouts),
+            null_column: None,
+            now: call.now,
+        };
+        if call.blocking(move || search.finds(None)).await? {
+            return reject("the rows of a STREAM table cannot be updated");
+        }
+        return Ok(Vec::new());
+    }
+    let mut census = Census::new(table.def.number, Having::Keys);
+    let count = move || {
+        let (mut scopes, mut rows) = (Vec::new(), 0);
+        while rows <= ROWS_MAX && scopes.len() <= USERS_MAX {
+            let page = census.count_page(&snapshot, ROWS_MAX + 1)?;
+            if page.is_empty() {
+                return Ok(Some(scopes));
+            }
+            rows += page.iter().map(|slice| slice.count).sum::<u64>();
+            scopes.extend(page.into_iter().map(|slice| slice.scope));
+        }
+        Ok(None)
+    };
+    let Some(scopes) = call.blocking(count).await? else {
+        return reject(&format!(
+            "the table has more than {ROWS_MAX} rows or {USERS_MAX} users"
+        ));
+    };
+    let reads_user =
+        kalam_sql::compile_default(column)?.is_some_and(|default| default.reads_user());
+    if reads_user && scopes.contains(&Scope::Shared) {
+        return reject("the rows of a SHARED table do not record who wrote them");
+    }
+    Ok(scopes)
+}
+
+fn update_statement(table: &Table, column: &ColumnDef) -> String {
+    let (id, name) = (&table.def.id, &column.name);
+    let default = column.default.as_deref().unwrap_or("NULL");
+    format!(
+        "UPDATE \"{}\".\"{}\" SET \"{name}\" = {default} WHERE \"{name}\" IS NULL",
+        id.namespace, id.name
+    )
+}
+
+fn rejection(table: &Table, column: &ColumnDef, reason: String) -> Error {
+    let (id, name) = (&table.def.id, &column.name);
+    let default = column.default.as_deref().unwrap_or("NULL");
+    let mut steps = format!(
+        "add the column without DEFAULT and NOT NULL, then run ALTER TABLE {id} ALTER COLUMN {name} SET DEFAULT {default}"
+    );
+    steps += match table.def.kind {
+        TableKind::Stream => "; existing rows have NULL until they expire",
+        TableKind::Shared => "; fill existing rows with UPDATE in batches",
+        TableKind::User => "; fill each user's rows with EXECUTE AS USER … (UPDATE …)",
+    };
+    if !column.nullable {
+        steps += "; finally SET NOT NULL";
+    }
+    Error::Backfill {
+        column: name.clone(),
+        reason,
+        steps,
+    }
+}

@@ -1,0 +1,247 @@
+//! CREATE INDEX, DROP INDEX and SHOW INDEXES.
+
+use std::sync::Arc;
+
+use kalam_engine::{Catalog, Table};
+use kalam_model::name::IDENTIFIER_BYTES_MAX;
+use kalam_model::{
+    Action, DataType, IndexColumn, IndexDef, IndexNumber, IndexState, TableKind, Timestamp,
+};
+use kalam_sql::index::{CreateIndex, IndexStatement};
+use kalam_sql::statement::{IfExists, TableRef};
+
+use super::alter_table::TRIES_MAX;
+use super::{require, tables};
+use crate::error::Error;
+use crate::names::table_lookup;
+use crate::output::result::{self, Answer};
+use crate::prepared::single_table_plan;
+use crate::request::statement_env::Call;
+use crate::system::indexes;
+
+const COLUMNS_MAX: usize = 16;
+
+/// Of one table. Every write pays for each.
+const INDEXES_MAX: usize = 32;
+
+pub(crate) async fn run(call: &Call<'_>, statement: &IndexStatement) -> Result<Answer, Error> {
+    match statement {
+        IndexStatement::Create(statement) => create(call, statement).await,
+        IndexStatement::Drop { index, if_exists } => remove(call, index, *if_exists).await,
+        IndexStatement::Show { table } => show(call, table.as_ref()),
+    }
+}
+
+/// Returns when the index is ready, also if another statement started its build.
+async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Error> {
+    require(call, Action::ChangeTable)?;
+    for _ in 0..TRIES_MAX {
+        let table = tables::changeable(call, &statement.table)?;
+        let mut index = definition(&table, statement, call.now)?;
+        let catalog = call.inner.engine.catalog();
+        let namespace = &table.def.id.namespace;
+        let existing = match &statement.name {
+            Some(name) => catalog.index(namespace, name),
+            // A generated name says nothing about the definition: `a_b (c)` and `a (b_c)` have the same one.
+            None => {
+                let mut equal = table
+                    .indexes
+                    .iter()
+                    .filter(|other| other.is_equivalent(&index));
+                let is_duplicate = |other: &&Arc<IndexDef>| {
+                    statement.if_exists == IfExists::Ignore || other.name.starts_with(&index.name)
+                };
+                equal.find(is_duplicate).map(|other| (&table, other))
+            }
+        };
+        if let Some((table, existing)) = existing {
+            return exists(call, table, existing, &index, statement.if_exists).await;
+        }
+        if statement.name.is_none() {
+            index.name = unused_name(&catalog, &table, &index.name)?;
+        }
+        if table.indexes.len() >= INDEXES_MAX {
+            let reason = format!("a table has at most {INDEXES_MAX} indexes");
+            return Err(Error::definition(index.name, reason));
+        }
+        let full_name = format!("{namespace}.{}", index.name);
+        match call.inner.engine.create_index(&table, index).await {
+            Ok(job) => {
+                call.audit("CREATE_INDEX", &full_name, "begun").await?;
+                call.completion(&job).await?;
+                return Ok(call.message(format!("Index '{full_name}' created successfully")));
+            }
+            // A concurrent statement took the name.
+            Err(kalam_engine::Error::Exists { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Error::Conflict)
+}
+
+async fn exists(
+    call: &Call<'_>,
+    table: &Table,
+    existing: &IndexDef,
+    wanted: &IndexDef,
+    if_exists: IfExists,
+) -> Result<Answer, Error> {
+    if if_exists == IfExists::Fail {
+        let name = existing.name.clone();
+        return Err(Error::AlreadyExists {
+            kind: "index",
+            name,
+        });
+    }
+    if existing.state == IndexState::Building {
+        call.completion(&call.inner.engine.index_job(table, existing)?)
+            .await?;
+    }
+    let mut message = format!(
+        "Index '{}.{}' already exists",
+        table.def.id.namespace, existing.name
+    );
+    if !existing.is_equivalent(wanted) {
+        message +=
+            ". Warning: it has a different definition, and the requested index was not created";
+    }
+    Ok(call.message(message))
+}
+
+fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<IndexDef, Error> {
+    let def = &table.def;
+    if def.kind == TableKind::Stream {
+        return Err(Error::WrongKind {
+            name: def.id.to_string(),
+            actual: def.kind.as_str(),
+            expected: "USER or SHARED",
+        });
+    }
+    let name = statement
+        .name
+        .clone()
+        .unwrap_or_else(|| default_name(table, statement));
+    if statement.columns.len() > COLUMNS_MAX {
+        return Err(Error::definition(
+            name,
+            format!("an index has at most {COLUMNS_MAX} columns"),
+        ));
+    }
+    let mut index = IndexDef {
+        number: IndexNumber(0),
+        table: def.number,
+        name,
+        columns: Vec::new(),
+        is_unique: statement.is_unique,
+        state: IndexState::Building,
+        created_at: now,
+    };
+    for named in &statement.columns {
+        let column = &def.columns[single_table_plan::column(&named.name, table)?];
+        if matches!(column.data_type, DataType::Json | DataType::Embedding(_)) {
+            return Err(Error::definition(
+                index.name,
+                format!(
+                    "column '{}' of type {} cannot be indexed",
+                    column.name, column.data_type
+                ),
+            ));
+        }
+        if index.has_column(column.id) {
+            return Err(Error::ColumnTwice {
+                column: column.name.clone(),
+            });
+        }
+        index.columns.push(IndexColumn {
+            id: column.id,
+            is_descending: named.is_descending,
+        });
+    }
+    Ok(index)
+}
+
+/// As in PostgreSQL: `messages_room_id_idx`, or `messages_room_id_key` for a unique index.
+fn default_name(table: &Table, statement: &CreateIndex) -> String {
+    let columns =
+        Vec::from_iter(statement.columns.iter().map(|column| column.name.as_str())).join("_");
+    let suffix = if statement.is_unique { "key" } else { "idx" };
+    format!("{}_{columns}_{suffix}", table.def.id.name)
+}
+
+/// Appends 1, 2, … while another index of the namespace has the name, as PostgreSQL does.
+fn unused_name(catalog: &Catalog, table: &Table, default: &str) -> Result<String, Error> {
+    let (mut name, mut number) = (default.to_owned(), 0);
+    while catalog.index(&table.def.id.namespace, &name).is_some() {
+        number += 1;
+        name = format!("{default}{number}");
+    }
+    if name.len() > IDENTIFIER_BYTES_MAX {
+        return Err(Error::definition(
+            &table.def.id,
+            "the index needs a name: one made of its columns would be too long",
+        ));
+    }
+    Ok(name)
+}
+
+async fn remove(
+    call: &Call<'_>,
+    reference: &TableRef,
+    if_exists: IfExists,
+) -> Result<Answer, Error> {
+    require(call, Action::ChangeTable)?;
+    let (catalog, namespace) = (
+        call.catalog(),
+        reference
+            .namespace
+            .as_deref()
+            .unwrap_or(call.namespace.as_str()),
+    );
+    let name = format!("{namespace}.{}", reference.name);
+    let mut suggestion = None;
+    for table in catalog
+        .tables()
+        .filter(|table| call.caller.sees(&table.def))
+    {
+        let Some(index) = table
+            .indexes
+            .iter()
+            .find(|index| index.name == reference.name)
+        else {
+            continue;
+        };
+        if table.def.id.namespace.as_str() != namespace {
+            suggestion = Some(format!("{}.{}", table.def.id.namespace, index.name));
+            continue;
+        }
+        match call.inner.engine.drop_index(index).await {
+            Err(kalam_engine::Error::IndexNotFound(_)) => break,
+            dropped => dropped?,
+        }
+        call.audit("DROP_INDEX", &name, "success").await?;
+        return Ok(call.message(format!("Index '{name}' dropped successfully")));
+    }
+    match if_exists {
+        IfExists::Ignore => Ok(call.message(format!("Index '{name}' not found"))),
+        IfExists::Fail => Err(Error::IndexNotFound { name, suggestion }),
+    }
+}
+
+/// Of one table, or of all that the caller may see.
+fn show(call: &Call<'_>, reference: Option<&TableRef>) -> Result<Answer, Error> {
+    let catalog = call.catalog();
+    let rows = match reference {
+        Some(reference) => indexes::rows_of(&*table_lookup::visible_table(
+            &catalog,
+            call.caller,
+            &call.namespace,
+            reference,
+        )?),
+        None => indexes::visible_rows(&catalog, call.caller),
+    };
+    Ok(result::rows(
+        &call.caller.user,
+        result::fields(indexes::COLUMNS),
+        &rows,
+    ))
+}

@@ -1,0 +1,234 @@
+//! CREATE, ALTER and DROP STORAGE: clauses become a definition. Which ones are sound, `kalam_segment` decides.
+
+use kalam_model::{BucketConfig, StorageDef, StorageKind, TableOptions, Templates};
+use kalam_sql::statement::IfExists;
+use kalam_sql::storage::{Clause, Clauses};
+use kalam_store::meta::STORAGES;
+use serde_json::{Map, Value as Json};
+
+use crate::error::Error;
+use crate::output::result::Answer;
+use crate::request::statement_env::Call;
+
+pub(crate) fn exists(call: &Call<'_>, id: &str) -> Result<bool, Error> {
+    Ok(id == TableOptions::LOCAL_STORAGE
+        || STORAGES.get(&call.inner.engine.snapshot(), id)?.is_some())
+}
+
+pub(crate) fn require(call: &Call<'_>, id: &str) -> Result<(), Error> {
+    if exists(call, id)? {
+        Ok(())
+    } else {
+        Err(not_found(id))
+    }
+}
+
+fn not_found(id: &str) -> Error {
+    kalam_segment::Error::NoStorage {
+        storage: id.to_owned(),
+    }
+    .into()
+}
+
+fn changeable(call: &Call<'_>, id: &str) -> Result<StorageDef, Error> {
+    if id == TableOptions::LOCAL_STORAGE {
+        return Err(Error::definition(
+            id,
+            "it is the folder `storage` in the data folder, and cannot be changed or dropped",
+        ));
+    }
+    STORAGES
+        .get(&call.inner.engine.snapshot(), id)?
+        .ok_or_else(|| not_found(id))
+}
+
+pub(crate) async fn create(
+    call: &Call<'_>,
+    id: &str,
+    if_exists: IfExists,
+    clauses: &Clauses,
+) -> Result<Answer, Error> {
+    if !exists(call, id)? {
+        let def = definition(call, id, clauses).map_err(|reason| Error::definition(id, reason))?;
+        match call
+            .inner
+            .engine
+            .put_storage(def, clauses.get(Clause::Credentials))
+            .await
+        {
+            Ok(()) => return audited(call, "CREATE_STORAGE", id, "created").await,
+            Err(kalam_engine::Error::Exists { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    match if_exists {
+        IfExists::Ignore => Ok(call.message(format!("Storage '{id}' already exists"))),
+        IfExists::Fail => Err(Error::AlreadyExists {
+            kind: "storage",
+            name: id.to_owned(),
+        }),
+    }
+}
+
+pub(crate) async fn alter(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<Answer, Error> {
+    let old = changeable(call, id)?;
+    let mut def = StorageDef {
+        revision: old.revision + 1,
+        updated_at: call.now,
+        ..old.clone()
+    };
+    change(&mut def, clauses).map_err(|reason| Error::definition(id, reason))?;
+    let credentials = clauses.get(Clause::Credentials);
+    if def.config.prefix != old.config.prefix {
+        return Err(Error::definition(
+            id,
+            "the prefix says where its files are, and cannot change",
+        ));
+    }
+    if def.config.endpoint != old.config.endpoint && credentials.is_none() {
+        return Err(Error::definition(
+            id,
+            "credentials hold for one endpoint: write SET CONFIG '…' SET CREDENTIALS '…'",
+        ));
+    }
+    call.inner.engine.put_storage(def, credentials).await?;
+    audited(call, "ALTER_STORAGE", id, "altered").await
+}
+
+pub(crate) async fn take_lease(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
+    changeable(call, id)?;
+    call.inner
+        .engine
+        .cold()
+        .take_lease(id.to_owned())
+        .await
+        .map_err(Error::Storage)?;
+    audited(call, "TAKE_LEASE", id, "is written by this server").await
+}
+
+pub(crate) async fn remove(
+    call: &Call<'_>,
+    id: &str,
+    if_exists: IfExists,
+) -> Result<Answer, Error> {
+    if if_exists == IfExists::Ignore && !exists(call, id)? {
+        return Ok(call.message(format!("Storage '{id}' not found")));
+    }
+    changeable(call, id)?;
+    let outcome = match call
+        .inner
+        .engine
+        .cold()
+        .drop_storage(id.to_owned())
+        .await
+        .map_err(Error::Storage)?
+    {
+        Some(error) => format!(
+            "dropped, but files may be left in it: {}",
+            error.for_administrators()
+        ),
+        None => "dropped".to_owned(),
+    };
+    audited(call, "DROP_STORAGE", id, &outcome).await
+}
+
+async fn audited(call: &Call<'_>, action: &str, id: &str, outcome: &str) -> Result<Answer, Error> {
+    call.audit(action, id, "success").await?;
+    Ok(call.message(format!("Storage '{id}' {outcome}")))
+}
+
+/// Reasons repeat nothing of the statement, which holds secrets.
+fn definition(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<StorageDef, &'static str> {
+    let kind = clauses
+        .get(Clause::Type)
+        .and_then(|kind| kind.parse().ok())
+        .ok_or("TYPE is 'filesystem', 's3', 'gcs' or 'azure'")?;
+    let (base, prefix) = base_and_prefix(
+        kind,
+        clauses
+            .get(Clause::Base)
+            .ok_or("PATH or BUCKET is missing")?,
+    )?;
+    let written = BucketConfig {
+        region: clauses.get(Clause::Region).map(str::to_owned),
+        prefix: prefix.map(str::to_owned),
+        ..BucketConfig::default()
+    };
+    let mut def = StorageDef {
+        id: id.to_owned(),
+        kind,
+        name: None,
+        description: None,
+        base: base.to_owned(),
+        config: written.clone(),
+        templates: Templates::default(),
+        sealed_credentials: None,
+        revision: 1,
+        created_at: call.now,
+        updated_at: call.now,
+    };
+    change(&mut def, clauses)?;
+    let differs = |written: &Option<String>, configured| written.is_some() && written != configured;
+    if differs(&written.region, &def.config.region) || differs(&written.prefix, &def.config.prefix)
+    {
+        return Err("CONFIG contradicts REGION or the prefix after BUCKET");
+    }
+    Ok(def)
+}
+
+/// A bucket may be written as `s3://name/prefix`.
+fn base_and_prefix(kind: StorageKind, text: &str) -> Result<(&str, Option<&str>), &'static str> {
+    let path = match (kind, text.split_once("://")) {
+        (StorageKind::Filesystem, _) => return Ok((text, None)),
+        (_, None) => text,
+        (StorageKind::S3, Some(("s3", path)))
+        | (StorageKind::Gcs, Some(("gs" | "gcs", path)))
+        | (StorageKind::Azure, Some(("az" | "azure", path))) => path,
+        _ => {
+            return Err(
+                r#"BUCKET is a name; the address of its server goes into CONFIG '{"endpoint": "…"}'"#,
+            );
+        }
+    };
+    let path = path.trim_end_matches('/');
+    Ok(path
+        .split_once('/')
+        .map_or((path, None), |(name, prefix)| (name, Some(prefix))))
+}
+
+fn change(def: &mut StorageDef, clauses: &Clauses) -> Result<(), &'static str> {
+    for (clause, text) in [
+        (Clause::Name, &mut def.name),
+        (Clause::Description, &mut def.description),
+    ] {
+        *text = clauses.get(clause).map(str::to_owned).or(text.take());
+    }
+    for (clause, template) in [
+        (Clause::SharedTemplate, &mut def.templates.shared),
+        (Clause::UserTemplate, &mut def.templates.user),
+    ] {
+        if let Some(text) = clauses.get(clause) {
+            text.trim_end_matches('/').clone_into(template);
+        }
+    }
+    if let Some(json) = clauses.get(Clause::Config) {
+        def.config = merged(&def.config, json)
+            .ok_or("CONFIG is a JSON object with the texts region, endpoint, account and prefix, the booleans path_style and allow_http, and no other key")?;
+    }
+    Ok(())
+}
+
+/// Keys that are not named stay; `null` removes one.
+fn merged(old: &BucketConfig, json: &str) -> Option<BucketConfig> {
+    let mut keys = serde_json::to_value(old).ok()?;
+    keys.as_object_mut()?
+        .extend(serde_json::from_str::<Map<String, Json>>(json).ok()?);
+    let mut config: BucketConfig = serde_json::from_value(keys).ok()?;
+    for text in [&mut config.endpoint, &mut config.prefix] {
+        *text = text
+            .as_deref()
+            .map(|text| text.trim_matches('/').to_owned())
+            .filter(|text| !text.is_empty());
+    }
+    Some(config)
+}

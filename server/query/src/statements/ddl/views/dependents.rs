@@ -1,0 +1,86 @@
+//! Keeps views working through schema changes, and reports those that a change breaks.
+
+use kalam_engine::Catalog;
+use kalam_link_core::{ErrorCode, Field};
+use kalam_model::{Namespace, TableBinding, TableDef, TableId, ViewDef};
+use kalam_sql::ast::Query;
+
+use crate::error::Error;
+use crate::names::visibility;
+use crate::output::result::Answer;
+use crate::request::statement_env::Call;
+
+/// Binds a query to the current columns of each table that it names.
+pub(super) fn bindings(
+    catalog: &Catalog,
+    query: &Query,
+    namespace: &Namespace,
+) -> Vec<TableBinding> {
+    let named = visibility::named_relations(query, namespace);
+    let tables = named.iter().filter_map(|id| catalog.table(id));
+    tables.map(|table| TableBinding::new(&table.def)).collect()
+}
+
+/// Binds the views that still resolve the table's columns by name, so that they follow a rename.
+pub(crate) async fn bind_to(call: &Call<'_>, table: &TableDef) -> Result<(), Error> {
+    let engine = &call.inner.engine;
+    let names_table = |view: &ViewDef| {
+        kalam_sql::parse_query(&view.query).is_ok_and(|query| {
+            visibility::named_relations(&query, &view.id.namespace).contains(&table.id)
+        })
+    };
+    let mut unbound = Vec::new();
+    for view in engine.catalog().views() {
+        if view.binding(&table.id).is_none() && names_table(view) {
+            unbound.push(ViewDef::clone(view));
+        }
+    }
+    for mut view in unbound {
+        view.bindings.push(TableBinding::new(table));
+        engine.put_view(view, true).await?;
+    }
+    Ok(())
+}
+
+/// The response to a schema change: `message`, and the dependent views that cannot be read after the change.
+pub(crate) async fn report(
+    call: &Call<'_>,
+    mut message: String,
+    is_changed: impl Fn(&TableId) -> bool,
+) -> Answer {
+    let catalog = call.inner.engine.catalog();
+    let is_dependent = |view: &ViewDef| {
+        let query = kalam_sql::parse_query(&view.query).ok();
+        query
+            .and_then(|query| visibility::sources(&catalog, &query, &view.id.namespace))
+            .is_some_and(|sources| sources.iter().any(&is_changed))
+    };
+    let dependents = Vec::from_iter(catalog.views().filter(|view| is_dependent(view)).cloned());
+    for view in dependents {
+        // The change is committed, so an error here is a warning.
+        match fields(call, &view.id).await {
+            Ok(_) => {}
+            Err(Error::BrokenView { cause, .. }) => {
+                message += &format!(". Warning: view `{}` is broken: {cause}", view.id);
+            }
+            Err(error) if error.code() == ErrorCode::InvalidSql => {
+                message += &format!(". Warning: view `{}` is broken: {error}", view.id);
+            }
+            Err(error) => {
+                message += &format!(". Warning: view `{}` was not checked: {error}", view.id);
+            }
+        }
+    }
+    call.message(message)
+}
+
+/// The result columns of a view, which is planned but not run.
+pub(crate) async fn fields(call: &Call<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
+    let query = format!("SELECT * FROM \"{}\".\"{}\"", view.namespace, view.name);
+    let query = kalam_sql::parse_query(&query)?;
+    let context = call.context();
+    call.inner
+        .planner
+        .fields(call.caller, &query, &context)
+        .await
+}

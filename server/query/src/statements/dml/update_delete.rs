@@ -1,0 +1,370 @@
+//! UPDATE and DELETE: find the rows by key or by a query, make the new ones.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use datafusion::execution::memory_pool::MemoryReservation;
+use kalam_engine::Table;
+use kalam_link_core::{SeqId, Value};
+use kalam_model::{Purpose, Row, RowKey, TableKind};
+use kalam_sql::ast;
+use kalam_sql::statement::{self, Cell};
+use kalam_sql::{Effort, RowValues};
+
+use super::{Draft, Planned, assigned};
+use crate::error::Error;
+use crate::prepared::primary_key_filter::KeyFilter;
+use crate::prepared::row_projection::SEQ;
+use crate::prepared::single_table_plan::{Delete, Source, Update};
+use crate::read;
+use crate::request::statement_env::Call;
+use crate::write_set::policy_checks::{Required, UpdateRights};
+use crate::write_set::{Found, SliceId, Work, key_of};
+
+pub(crate) async fn update(
+    call: &Call<'_>,
+    statement: &statement::Update,
+    table: &Arc<Table>,
+    plan: &Update,
+    work: &mut Work,
+    id: SliceId,
+) -> Result<Draft, Error> {
+    let UpdateRights { before, after } = UpdateRights::of(call, work, &table.def).await?;
+    let changes = match changes_by_key(call, table, plan, &before, work, id).await {
+        Ok(Some(changes)) => changes,
+        // A parameter turned out to have a type that only the planner handles.
+        Ok(None) | Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => {
+            let work = &*work;
+            let scan = |extra| {
+                Box::pin(changes_by_scan(
+                    call, statement, table, plan, &before, work, extra,
+                ))
+            };
+            match scan(Extra::Marked).await {
+                Err(Error::Sql(kalam_sql::Error::NotSimple(_))) => scan(Extra::All).await?,
+                other => other?,
+            }
+        }
+        Err(error) => return Err(error),
+    };
+    let mut draft = Draft::new("Updated", &plan.returning);
+    for Change { key, base, new } in changes {
+        after.check(table, &new)?;
+        let mark = draft.append(&plan.returning, call, &new, None)?;
+        let ticket = work.put(id, key, base, Some(new))?;
+        draft.count(mark, ticket);
+    }
+    Ok(draft)
+}
+
+/// A row of UPDATE as it will be.
+struct Change {
+    key: RowKey,
+    base: Option<SeqId>,
+    new: Row,
+}
+
+/// Which values of SET come from the scan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extra {
+    /// Those that did not compile.
+    Marked,
+    /// Every expression.
+    All,
+}
+
+async fn changes_by_key(
+    call: &Call<'_>,
+    table: &Table,
+    plan: &Update,
+    required: &Required,
+    work: &mut Work,
+    id: SliceId,
+) -> Result<Option<Vec<Change>>, Error> {
+    let mut budget = work.budget();
+    by_key(call, plan.key.as_ref(), required, work, id, |key, found| {
+        let values = RowValues::new(&found.row.0, found.seq_for(plan.uses_seq)?);
+        let new = assigned(
+            call,
+            table,
+            &plan.assignments,
+            &plan.defaults,
+            &values,
+            Planned::None,
+            &mut budget,
+        )?;
+        Ok(Change {
+            key,
+            base: found.seq,
+            new,
+        })
+    })
+    .await
+}
+
+async fn changes_by_scan(
+    call: &Call<'_>,
+    statement: &statement::Update,
+    table: &Arc<Table>,
+    plan: &Update,
+    required: &Required,
+    work: &Work,
+    extra: Extra,
+) -> Result<Vec<Change>, Error> {
+    let planned = plan
+        .assignments
+        .iter()
+        .zip(&statement.assignments)
+        .filter_map(
+            |((_, source), assignment)| match (source, &assignment.value) {
+                (Source::Planned, Cell::Expr(expr)) => Some(expr.clone()),
+                (Source::Expr(_), Cell::Expr(expr)) if extra == Extra::All => Some(expr.clone()),
+                _ => None,
+            },
+        );
+    let scan = Scan {
+        table,
+        alias: statement.alias.as_deref(),
+        filter: statement.filter.as_ref(),
+        required,
+        needed: Needed::Rows,
+        extra: planned.collect(),
+    };
+    let (rows, _memory) = scan.rows(call, work).await?;
+    let mut budget = work.budget();
+    let change = |scanned: Scanned| {
+        let values = RowValues::new(&scanned.row.0, scanned.seq);
+        let planned = match extra {
+            Extra::Marked => Planned::Marked(&scanned.extra),
+            Extra::All => Planned::All(&scanned.extra),
+        };
+        let new = assigned(
+            call,
+            table,
+            &plan.assignments,
+            &plan.defaults,
+            &values,
+            planned,
+            &mut budget,
+        )?;
+        Ok(Change {
+            key: key_of(table, &scanned.row)?,
+            base: Some(scanned.seq),
+            new,
+        })
+    };
+    rows.into_iter().map(change).collect()
+}
+
+pub(crate) async fn delete(
+    call: &Call<'_>,
+    statement: &statement::Delete,
+    table: &Arc<Table>,
+    plan: &Delete,
+    work: &mut Work,
+    id: SliceId,
+) -> Result<Draft, Error> {
+    let mut draft = Draft::new("Deleted", &plan.returning);
+    let required = &Required::of(call, work, &table.def, &[Purpose::Read, Purpose::Delete]).await?;
+    let mut bytes = 0;
+    let deleted = by_key(
+        call,
+        plan.key.as_ref(),
+        required,
+        work,
+        id,
+        |key, mut found| {
+            if plan.returning.is_empty() {
+                found.row = Row::default();
+            }
+            bytes += found.row.encoded_bytes() as u64;
+            let bytes_max = call.inner.limits.query_memory_bytes;
+            if bytes > bytes_max {
+                return Err(Error::QueryMemory { bytes_max });
+            }
+            Ok((key, found))
+        },
+    )
+    .await?;
+    if let Some(deleted) = deleted {
+        for (key, found) in deleted {
+            let mark = draft.append(&plan.returning, call, &found.row, found.seq)?;
+            let ticket = work.put(id, key, found.seq, None)?;
+            draft.count(mark, ticket);
+        }
+        return Ok(draft);
+    }
+    let alias = statement.alias.as_deref();
+    let scan = Scan {
+        table,
+        alias,
+        filter: statement.filter.as_ref(),
+        required,
+        needed: if plan.returning.is_empty() {
+            Needed::Keys
+        } else {
+            Needed::Rows
+        },
+        extra: Vec::new(),
+    };
+    let (rows, _memory) = Box::pin(scan.rows(call, work)).await?;
+    for row in rows {
+        let mark = draft.append(&plan.returning, call, &row.row, Some(row.seq))?;
+        let ticket = if table.def.kind == TableKind::Stream {
+            work.remove_seq(id, row.seq)?
+        } else {
+            work.put(id, key_of(table, &row.row)?, Some(row.seq), None)?
+        };
+        draft.count(mark, ticket);
+    }
+    Ok(draft)
+}
+
+/// What `each` makes of the rows that a filter names by key; `None` if a scan has to find them.
+async fn by_key<T>(
+    call: &Call<'_>,
+    filter: Option<&KeyFilter>,
+    required: &Required,
+    work: &mut Work,
+    id: SliceId,
+    mut each: impl FnMut(RowKey, Found) -> Result<T, Error>,
+) -> Result<Option<Vec<T>>, Error> {
+    let Some(filter) = filter else {
+        return Ok(None);
+    };
+    let Some(keys) = filter.keys(call)? else {
+        return Ok(None);
+    };
+    let context = call.eval_within(Effort::SMALL);
+    let mut rows = Vec::with_capacity(keys.len());
+    let mut keys = keys.into_iter();
+    while let Some(key) = keys.next() {
+        call.check_time()?;
+        let found = call.reading(work.find(id, &key, keys.as_slice())).await?;
+        let Some(found) = found.filter(|found| required.admit(&found.row)) else {
+            continue;
+        };
+        match filter.accepts(&found, &context) {
+            Ok(true) => rows.push(each(key, found)?),
+            Ok(false) => {}
+            Err(Error::Sql(error)) if error.is_for_planner() => return Ok(None),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(Some(rows))
+}
+
+/// Finds rows with a query.
+struct Scan<'a> {
+    table: &'a Arc<Table>,
+    alias: Option<&'a str>,
+    filter: Option<&'a ast::Expr>,
+    /// Other rows are passed over.
+    required: &'a Required,
+    needed: Needed,
+    /// Values that are computed beside each row.
+    extra: Vec<ast::Expr>,
+}
+
+/// What of a row is read. Large rows would not fit into the memory of a statement that deletes many.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Needed {
+    Rows,
+    /// And what policies look at. The other columns are NULL.
+    Keys,
+}
+
+struct Scanned {
+    seq: SeqId,
+    row: Row,
+    extra: Vec<Value>,
+}
+
+impl Scan<'_> {
+    /// `SELECT _seq, columns, extra FROM table WHERE filter`.
+    /// The memory is to be kept as long as the rows.
+    async fn rows(
+        &self,
+        call: &Call<'_>,
+        work: &Work,
+    ) -> Result<(Vec<Scanned>, Option<MemoryReservation>), Error> {
+        if work.has_changed(call.caller, self.table) {
+            let id = &self.table.def.id;
+            return Err(Error::unsupported(format!(
+                "searching `{id}` by other than its key after writing it in the same transaction"
+            )));
+        }
+        let columns = self.columns();
+        let query = self.query(&columns)?;
+        let (found, memory) = read::values(call, &query).await?;
+        let mut seen = BTreeSet::new();
+        let mut rows = Vec::with_capacity(found.len());
+        for mut values in found {
+            let extra = values.split_off(columns.len() + 1);
+            let mut values = values.into_iter();
+            let Some(Value::BigInt(seq)) = values.next() else {
+                return Err(Error::internal("a scan gave a row without its number"));
+            };
+            let seq = SeqId(u64::try_from(seq).unwrap_or_default());
+            if !seen.insert(seq) {
+                return Err(Error::internal("a scan gave a row twice"));
+            }
+            let mut row = vec![Value::Null; self.table.def.columns.len()];
+            for (index, value) in columns.iter().zip(values) {
+                row[*index] = value;
+            }
+            let row = Row(row);
+            if self.required.admit(&row) {
+                rows.push(Scanned { seq, row, extra });
+            }
+        }
+        Ok((rows, memory))
+    }
+
+    /// The columns to read, by their index.
+    fn columns(&self) -> Vec<usize> {
+        let def = &self.table.def;
+        // Rows of a STREAM table are removed by their number.
+        let is_needed = |index: &usize| match self.needed {
+            Needed::Rows => true,
+            Needed::Keys if self.required.looks_at(*index) => true,
+            Needed::Keys => def.kind != TableKind::Stream && def.is_key(def.columns[*index].id),
+        };
+        (0..def.columns.len()).filter(is_needed).collect()
+    }
+
+    fn query(&self, columns: &[usize]) -> Result<ast::Query, Error> {
+        let id = &self.table.def.id;
+        let name = self.alias.unwrap_or(&id.name);
+        let alias = self
+            .alias
+            .map_or_else(String::new, |alias| format!(" AS \"{alias}\""));
+        let from = format!("SELECT 1 FROM \"{}\".\"{}\"{alias}", id.namespace, id.name);
+        let mut query = *kalam_sql::parse_query(&from)?;
+        let ast::SetExpr::Select(select) = query.body.as_mut() else {
+            return Err(Error::internal("SELECT was parsed as something else"));
+        };
+        let quoted = |name: &str| ast::Ident::with_quote('"', name);
+        let column =
+            |column: &str| ast::Expr::CompoundIdentifier(vec![quoted(name), quoted(column)]);
+        let columns = columns.iter().map(|index| {
+            let name = &self.table.def.columns[*index].name;
+            ast::SelectItem::UnnamedExpr(column(name))
+        });
+        let extra =
+            self.extra
+                .iter()
+                .enumerate()
+                .map(|(index, expr)| ast::SelectItem::ExprWithAlias {
+                    expr: expr.clone(),
+                    // No column of a user begins with an underscore.
+                    alias: quoted(&format!("_value_{index}")),
+                });
+        select.projection = std::iter::once(ast::SelectItem::UnnamedExpr(column(SEQ)))
+            .chain(columns)
+            .chain(extra)
+            .collect();
+        select.selection = self.filter.cloned();
+        Ok(query)
+    }
+}

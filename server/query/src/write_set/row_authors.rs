@@ -1,0 +1,51 @@
+//! Who has made each pending row of a table that is a source of a topic. With EXECUTE AS USER, the statements of one
+//! transaction write to a SHARED table as several users.
+
+use kalam_engine::Table;
+use kalam_model::UserId;
+use kalam_model::topic::Author;
+
+use crate::request::statement_env::Call;
+
+/// Of the entries of one slice. Keeps nothing unless a topic may need it.
+#[derive(Default)]
+pub(crate) struct Authors {
+    is_needed: bool,
+    /// Whether a topic is told of updates or deletes.
+    pub needs_old_rows: bool,
+    /// Of the statement that is being evaluated.
+    current: Option<UserId>,
+    /// Who has touched each entry last.
+    of_entries: Vec<Option<UserId>>,
+}
+
+impl Authors {
+    /// Before a statement writes to the slice.
+    pub fn begin(&mut self, call: &Call<'_>, table: &Table) {
+        let (catalog, number) = (call.catalog(), table.def.number);
+        // A row that is deleted on disconnect needs its author then, and the table may have become a source meanwhile.
+        if catalog.topics().has_source(number) || table.def.options.deletes_on_disconnect {
+            self.is_needed = true;
+            self.needs_old_rows = catalog.topics().needs_old_rows(number);
+            self.current = Some(call.caller.user.clone());
+        }
+    }
+
+    pub fn touch(&mut self, entry: usize) {
+        if self.is_needed {
+            if self.of_entries.len() <= entry {
+                self.of_entries.resize(entry + 1, None);
+            }
+            self.of_entries[entry].clone_from(&self.current);
+        }
+    }
+
+    /// As a write names them. `offsets` has something for each entry that has become a mutation.
+    pub fn seal(self, offsets: &[Option<u64>]) -> Vec<Author> {
+        let entries = self.of_entries.into_iter().zip(offsets);
+        let written = entries.filter(|(_, offset)| offset.is_some()).enumerate();
+        let mut authors = Vec::from_iter(written.map(|(from, (user, _))| Author { from, user }));
+        authors.dedup_by(|later, earlier| later.user == earlier.user);
+        authors
+    }
+}
