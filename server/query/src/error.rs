@@ -1,4 +1,4 @@
-//! Everything that can go wrong with a statement, and the code, message and hint that the client gets.
+//! The errors of a statement, with the code, message and hint that the client receives.
 
 mod datafusion_messages;
 pub(crate) mod from_datafusion;
@@ -8,7 +8,7 @@ use kalam_dialect::Error as DialectError;
 use kalam_link_core::{ErrorCode, ServerError};
 use kalam_model::NameError;
 
-/// Why a statement failed.
+/// The reason why a statement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -21,21 +21,23 @@ pub enum Error {
     Name(#[from] NameError),
 
     // The request.
-    #[error("parameters need one statement or one transaction, the request has {statements}")]
+    #[error(
+        "parameters require a single statement or transaction, but the request has {statements} statements"
+    )]
     ParamsWithBatch { statements: usize },
-    /// A statement of a batch: the code is that of its cause.
+    /// The failure of one statement in a batch. It has the error code of its source.
     #[error("Statement {statement} failed: {source}")]
     Statement {
         statement: usize,
         source: Box<Error>,
     },
-    #[error("the SQL text has {bytes} bytes, the limit is {bytes_max}")]
+    #[error("the SQL text has {bytes} bytes, but the limit is {bytes_max}")]
     SqlTooLarge { bytes: usize, bytes_max: usize },
     #[error("request id `{id}` was used for another statement")]
     RequestReused { id: String },
-    #[error("invalid request id: 1 to {bytes_max} bytes")]
+    #[error("invalid request id: it must be 1 to {bytes_max} bytes long")]
     RequestId { bytes_max: usize },
-    #[error("only a single SELECT can be answered as a stream")]
+    #[error("only a single SELECT can be streamed")]
     NotStreamable,
 
     // Names.
@@ -82,7 +84,7 @@ pub enum Error {
         actual: &'static str,
         expected: &'static str,
     },
-    #[error("column '{column}' cannot be dropped: index '{index}' has it")]
+    #[error("column '{column}' cannot be dropped: index '{index}' depends on it")]
     IndexedColumn { column: String, index: String },
     #[error("`{name}` is a view")]
     IsView { name: String },
@@ -99,13 +101,13 @@ pub enum Error {
         steps: String,
     },
 
-    #[error("Column '{column}' cannot be null: the table has rows where it is")]
+    #[error("Column '{column}' cannot be null: the table contains null values")]
     NullsPresent { column: String },
-    #[error("Column '{column}' cannot be null: the table has rows and it has no default")]
+    #[error("Column '{column}' cannot be null: the table has rows and the column has no default")]
     NoValueForRows { column: String },
 
     // Rows.
-    /// `row` counts from 1 through the rows of the statement.
+    /// A duplicate primary key. `row` is the 1-based position among the statement's rows.
     #[error("Primary key violation: a row with the same key already exists in `{table}`{}", of_row(*row))]
     PrimaryKey { table: String, row: Option<u64> },
     #[error(
@@ -124,7 +126,7 @@ pub enum Error {
     IndexedTooLong { index: String, row: u64 },
     #[error("Column '{column}' cannot be null")]
     NullColumn { column: String },
-    /// The source names the column; `row` counts from 1 through the rows of the statement.
+    /// An invalid value. `source` names the column, and `row` is the 1-based position among the statement's rows.
     #[error("row {row}: {source}")]
     Cell {
         row: usize,
@@ -136,7 +138,7 @@ pub enum Error {
         found: usize,
         expected: usize,
     },
-    #[error("column '{column}' is named twice")]
+    #[error("column '{column}' is specified more than once")]
     ColumnTwice { column: String },
     #[error("column '{column}' of the primary key cannot be changed")]
     KeyColumn { column: String },
@@ -145,14 +147,14 @@ pub enum Error {
     )]
     ConflictTarget { table: String },
     #[error(
-        "ON CONFLICT DO UPDATE cannot change a row a second time: row {row} has the key of an earlier one"
+        "ON CONFLICT DO UPDATE cannot affect a row a second time: row {row} has the same key as an earlier row"
     )]
     ConflictTwice { row: usize },
-    #[error("the rows were changed by another writer meanwhile")]
+    #[error("the rows were changed by a concurrent write")]
     Conflict,
 
     // The cold tier.
-    /// With all that the storage has answered: only statements of administrators give it.
+    /// A storage error that includes the backend's full response. Only statements for administrators return it.
     #[error("{}", .0.for_administrators())]
     Storage(kalam_engine::Error),
     #[error("job '{id}' {state}")]
@@ -173,38 +175,39 @@ pub enum Error {
     // Planning and limits.
     #[error("{what} is not supported")]
     Unsupported { what: String, hint: Option<String> },
-    /// The planner does not understand the query.
+    /// The planner rejected the query.
     #[error("{message}")]
     Plan { message: String },
-    /// Evaluating failed: overflow, division by zero, a cast.
+    /// Evaluation failed, for example because of an overflow, a division by zero or an invalid cast.
     #[error("{message}")]
     Execution { message: String },
-    /// A copy of an error that several partitions of a query hold.
+    /// A copy of an error that several partitions of a query share.
     #[error("{message}")]
     Shared { code: ErrorCode, message: String },
     #[error("the statement took longer than {limit_ms} ms")]
     Timeout { limit_ms: u64 },
-    /// Operators also fail with this after a timeout or disconnect, when nobody reads their errors any more.
+    /// The query was cancelled. Operators also fail with this error after a timeout or a disconnect, but nobody reads
+    /// it then.
     #[error("the query was cancelled by KILL QUERY")]
     Killed,
     #[error("the result has more than {rows_max} rows")]
     TooManyRows { rows_max: u64 },
-    #[error("the results of the request have more than {bytes_max} bytes")]
+    #[error("the results of the request are larger than {bytes_max} bytes")]
     ResultTooLarge { bytes_max: u64 },
-    #[error("a row of the result has more than {bytes_max} bytes")]
+    #[error("a result row is larger than {bytes_max} bytes")]
     RowTooLarge { bytes_max: usize },
     #[error("the query needs more than {bytes_max} bytes of memory")]
     QueryMemory { bytes_max: u64 },
-    #[error("more than {bytes_max} bytes of answers wait for clients to read them")]
+    #[error("more than {bytes_max} bytes of responses are waiting to be read by clients")]
     UnsentAnswers { bytes_max: u64 },
     #[error("the statement writes more than {bytes_max} bytes")]
     StatementTooLarge { bytes_max: usize },
-    #[error("the answer was not read for {limit_ms} ms")]
+    #[error("the client did not read the response for {limit_ms} ms")]
     NotRead { limit_ms: u64 },
-    /// What it says is the same for all statements, so that it holds nothing of theirs.
+    /// A bug in the server. The text is a constant, so that it cannot contain data from a statement.
     #[error("internal error: {what}")]
     Internal { what: &'static str },
-    /// An unexpected error of a library. Only the log shows its type.
+    /// An unexpected error from a library. Only the log shows its type.
     #[error("internal error: see the server log")]
     Foreign { type_name: &'static str },
 }
@@ -257,14 +260,15 @@ impl Error {
         Self::Internal { what }
     }
 
-    /// An error of a library that nobody expects. Only its type is kept: its text may hold what a statement does.
+    /// Wraps an unexpected error from a library. Only its type is kept, because its message may contain data from a
+    /// statement.
     pub(crate) fn foreign<E>(_: E) -> Self {
         Self::Foreign {
             type_name: std::any::type_name::<E>(),
         }
     }
 
-    /// The code that the client matches on.
+    /// Returns the error code that clients match on.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -326,7 +330,7 @@ impl Error {
         }
     }
 
-    /// What to do about it. Names only what the caller may see.
+    /// Returns advice on how to fix the error. The hint only names objects that the caller may see.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -346,7 +350,7 @@ impl Error {
             Self::Backfill { steps, .. } => Some(steps.clone()),
             Self::Unsupported { hint, .. } => hint.clone(),
             Self::Engine(kalam_engine::Error::NamespaceNotEmpty(_)) => {
-                Some("DROP NAMESPACE … CASCADE drops what it holds too".to_owned())
+                Some("DROP NAMESPACE … CASCADE also drops the objects in it".to_owned())
             }
             Self::Engine(kalam_engine::Error::NeededByPolicy { policy, table }) => {
                 let policy = policy.replace('"', "\"\"");
@@ -357,16 +361,16 @@ impl Error {
             )),
             Self::Conflict => Some("try again".to_owned()),
             Self::UnsentAnswers { .. } => {
-                Some("read the answers that are there, then try again".to_owned())
+                Some("read the pending responses, then try again".to_owned())
             }
             Self::TooManyRows { .. } | Self::ResultTooLarge { .. } => {
                 Some("add a LIMIT or a narrower filter".to_owned())
             }
             Self::StatementTooLarge { .. } => {
-                Some("write fewer rows with one statement".to_owned())
+                Some("write fewer rows per statement".to_owned())
             }
             Self::ParamsWithBatch { .. } => Some(
-                "send one statement with its parameters, or put all between BEGIN and COMMIT"
+                "send one statement with its parameters, or put all statements between BEGIN and COMMIT"
                     .to_owned(),
             ),
             Self::UnfinishedTransaction => Some("end the request with COMMIT".to_owned()),
@@ -374,7 +378,8 @@ impl Error {
         }
     }
 
-    /// The error as it stands in an answer. What a client cannot act on is logged and not shown.
+    /// Converts the error to its form in a response. The details of an internal error are logged, and not sent to the
+    /// client.
     #[must_use]
     pub fn to_server_error(&self) -> ServerError {
         let code = self.code();
@@ -389,7 +394,7 @@ impl Error {
         }
     }
 
-    /// The one CONFLICT that another try does not end.
+    /// Returns whether a request id was reused, which is the only `CONFLICT` that a retry cannot resolve.
     fn is_reuse(&self) -> bool {
         match self {
             Self::Statement { source, .. } => source.is_reuse(),
@@ -397,7 +402,8 @@ impl Error {
         }
     }
 
-    /// An error of an array's element names the array.
+    /// Maps the parameter number in an error back to the number in the request, after array parameters were expanded
+    /// into lists. An error in an array element then names the array.
     pub(crate) fn with_given_numbers(self, spread: Option<&kalam_sql::Spread>) -> Self {
         use kalam_sql::Error::Parameter;
         match (self, spread) {

@@ -1,4 +1,4 @@
-//! SQL text and parameters in, results out.
+//! The entry point of the crate: parses a request, dispatches each statement and collects the results.
 
 use std::borrow::Cow;
 use std::mem::take;
@@ -32,23 +32,23 @@ use crate::statements::{
     users,
 };
 
-/// What a request gave: a result per statement, up to the one that failed.
+/// The outcome of a request: one result per statement, up to the first statement that failed.
 #[derive(Debug)]
 pub struct Outcome {
     pub results: Vec<Answer>,
     pub error: Option<ServerError>,
-    /// Whether a statement was one that waits for messages: the time that it took says nothing about the server.
+    /// Whether a statement waited for topic messages. The request's duration then says nothing about server latency.
     pub waits: bool,
 }
 
-/// The batches of one SELECT. Limits end it with an error, never silently.
+/// The streamed result of one SELECT. Reaching a limit ends the stream with an error, and never truncates it silently.
 pub struct RowStream {
     pub schema: SchemaRef,
     pub fields: Vec<Field>,
     pub batches: Pin<Box<dyn Stream<Item = Result<RecordBatch, ServerError>> + Send>>,
 }
 
-/// Runs statements. Cheap to clone.
+/// The SQL executor of a server. Cheap to clone.
 #[derive(Clone)]
 pub struct Executor {
     inner: Arc<Inner>,
@@ -75,8 +75,10 @@ impl Executor {
         }
     }
 
-    /// Runs every statement of the request, rows encoded as JSON. The first failure stops it. Dropping the future
-    /// cancels the statement, except for a write that the engine has already taken.
+    /// Runs the statements of the request in order, and encodes their rows as JSON. Execution stops at the first
+    /// failure.
+    ///
+    /// Dropping the future cancels the current statement, unless it is a write that the engine has already accepted.
     pub async fn execute(
         &self,
         caller: &Caller,
@@ -98,7 +100,7 @@ impl Executor {
         }
     }
 
-    /// Runs the one SELECT of the request as a stream of batches.
+    /// Runs a request that consists of a single SELECT, and returns its rows as a stream of batches.
     pub async fn stream(
         &self,
         caller: &Caller,
@@ -112,7 +114,7 @@ impl Executor {
         opened.map_err(|error| error.with_given_numbers(spread.as_ref()).to_server_error())
     }
 
-    /// The request with lists in the place of its arrays.
+    /// Checks the size of the SQL text, and expands array parameters into lists of scalar parameters.
     fn spread<'a>(
         &self,
         request: &'a SqlRequest,
@@ -190,7 +192,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Parses the request and checks what concerns it as a whole.
+    /// Parses the request, checks its parameters, and creates the environment for its statements.
     fn open<'a>(
         &'a self,
         caller: &'a Caller,
@@ -260,7 +262,7 @@ impl Executor {
     }
 }
 
-/// Statements count from 1.
+/// Adds the statement's 1-based position in the request to an error.
 fn number(error: Error, index: usize) -> Error {
     match error {
         numbered @ Error::Statement { .. } => numbered,
@@ -272,7 +274,7 @@ fn number(error: Error, index: usize) -> Error {
 }
 
 impl Call<'_> {
-    /// Runs one statement that is neither part of a transaction nor USE.
+    /// Runs one statement that is not USE and not part of a transaction.
     async fn run(&self, prepared: &Prepared, key: Option<&RequestKey>) -> Result<Answer, Error> {
         self.room.check(0, 0)?;
         let statement = &prepared.parsed.statement;
@@ -307,7 +309,8 @@ impl Call<'_> {
         answer
     }
 
-    /// Whatever a read by key does not need is boxed, so that its future is small.
+    /// Runs a statement other than EXECUTE AS USER. Every path except reads is boxed, which keeps the future small for
+    /// primary key lookups.
     async fn run_plain(
         &self,
         prepared: &Prepared,
@@ -336,6 +339,7 @@ impl Call<'_> {
         }
     }
 
+    /// Runs DDL and administrative statements.
     async fn run_rare(&self, statement: &Statement) -> Result<Answer, Error> {
         match statement {
             Statement::CreateNamespace { name, if_exists } => {
@@ -396,9 +400,9 @@ impl Call<'_> {
             | Statement::Insert(_)
             | Statement::Update(_)
             | Statement::Delete(_)
-            | Statement::Subscribe(_) => {
-                Err(Error::internal("a statement about rows took the wrong way"))
-            }
+            | Statement::Subscribe(_) => Err(Error::internal(
+                "a query or write was dispatched as a utility statement",
+            )),
         }
     }
 }

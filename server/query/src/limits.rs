@@ -1,4 +1,4 @@
-//! What stops a statement, and how much room its results have left.
+//! The limits on a statement's time, memory and result size.
 
 use std::time::{Duration, Instant};
 
@@ -6,31 +6,31 @@ use kalam_link_core::Field;
 
 use crate::error::Error;
 
-/// Longer texts hold literals and do not come twice.
+/// The longest SQL text that is cached. Longer texts contain literals and are unlikely to be repeated.
 pub(crate) const TEXT_BYTES_MAX: usize = 32 << 10;
 
-/// What stops a statement. Each limit is an error of its own (I13).
+/// The resource limits of the executor. Exceeding a limit on a statement fails it with a specific error (I13).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Milliseconds for one statement. A write that was handed to the engine is waited for all the same.
+    /// The time limit of one statement. A write that the engine has accepted is awaited even after the deadline.
     pub statement_timeout_ms: u64,
-    /// Rows of one result.
+    /// The maximum number of rows in one result.
     pub result_rows_max: u64,
-    /// Bytes of the results of one request in their encoded form.
+    /// The maximum encoded size of all results of one request.
     pub result_bytes_max: u64,
-    /// Memory of all running queries together.
+    /// The memory limit that all running queries share.
     pub query_memory_bytes: u64,
-    /// Bytes of rows that one statement or transaction writes.
+    /// The maximum size of the rows that one statement or transaction writes.
     pub command_bytes_max: usize,
-    /// Bytes of SQL text of one request.
+    /// The maximum size of the SQL text of one request.
     pub sql_bytes_max: usize,
-    /// Memory of all answers that clients have not read yet.
+    /// The memory limit for all responses that clients have not read yet.
     pub unsent_answers_bytes: u64,
-    /// Memory of parsed statements that are kept for their next use.
+    /// The size of the cache of parsed statements.
     pub statement_cache_bytes: u64,
-    /// Memory of plans that are kept for their next use.
+    /// The size of the cache of logical plans.
     pub plan_cache_bytes: u64,
-    /// Rows that a plain query may read before it is left to the planner.
+    /// The number of rows that a direct read may read before it falls back to the planner.
     pub direct_rows_max: usize,
 }
 
@@ -52,20 +52,21 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Of a statement that begins now.
+    /// Returns the deadline of a statement that starts now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.statement_timeout_ms)
     }
 }
 
-/// What the results of a request may still hold. One that does not fit is an error and never shorter (I13).
+/// The rows and bytes that a request may still return. A result that does not fit is an error, and is never truncated
+/// (I13).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Room {
-    /// Of each result.
+    /// The row limit of each result.
     rows_max: u64,
-    /// Of all results together.
+    /// The byte limit of all results together.
     bytes_max: u64,
-    /// Of the results that are there.
+    /// The bytes used by the results so far.
     bytes: u64,
 }
 
@@ -78,7 +79,7 @@ impl Room {
         }
     }
 
-    /// Counts a result that is there.
+    /// Charges a finished result to the budget.
     pub fn take(&mut self, schema: &[Field], rows_bytes: usize) {
         let fields = schema
             .iter()
@@ -86,7 +87,7 @@ impl Room {
         self.bytes += (fields.sum::<usize>() + rows_bytes) as u64;
     }
 
-    /// Whether another result may have as much.
+    /// Fails if another result with `rows` rows and `bytes` bytes would exceed the budget.
     pub fn check(&self, rows: u64, bytes: usize) -> Result<(), Error> {
         if rows > self.rows_max {
             return Err(Error::TooManyRows {

@@ -1,7 +1,8 @@
-//! Plans queries with DataFusion for one caller and runs them as streams of batches.
+//! Plans queries with DataFusion for one caller, and runs them as streams of batches.
 //!
-//! A query is planned on a thread of its own with a large stack and runs as a task that ends when its stream is dropped.
-//! It is gated twice: the syntax tree by the parser's allow-list, the plan by [`SQLOptions`].
+//! A query is planned on a separate thread with a large stack. It then runs as a task, which is cancelled when its
+//! stream is dropped. Each query is validated twice: its syntax tree against the parser's allow-list, and its plan by
+//! [`SQLOptions`].
 
 mod datafusion_session;
 mod filter_pushdown;
@@ -52,36 +53,36 @@ use datafusion_session::QueryEngine;
 use name_scope::World;
 use plan_cache::PlanCache;
 
-/// Batches that wait for a slow reader.
+/// The number of batches that are buffered for a slow reader.
 const BATCHES_QUEUED: usize = 2;
 
-/// Time of a query together with that which its reader takes. Until its end it holds memory that all queries share, and a
-/// snapshot that keeps the database from giving up old rows.
+/// The maximum lifetime of a query, including the time that its reader takes. Until the query finishes, it holds memory
+/// from the shared pool, and a snapshot that prevents the database from discarding old rows.
 const STREAM_TIME_MAX: Duration = Duration::from_hours(1);
 
-/// Batches of a running query. Dropping it cancels the query.
+/// The batches of a running query. Dropping the stream cancels the query.
 pub(crate) type BatchStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, Error>> + Send>>;
 
-/// A query that runs.
+/// The columns and the batch stream of a running query.
 pub(crate) struct Selection {
-    /// Columns as the wire names them.
+    /// The result columns as the wire protocol describes them.
     pub fields: Vec<Field>,
     pub schema: SchemaRef,
-    /// Fails when the query has worked for as long as a statement may. Who gathers it limits its size; who passes it on
-    /// need not.
+    /// The batches. The stream fails when the query's own running time reaches the statement timeout. It has no size
+    /// limit, so a consumer that buffers the batches must enforce one.
     pub stream: BatchStream,
 }
 
-/// The whole result of a query.
+/// The complete result of a query, in memory.
 pub(crate) struct Gathered {
     pub fields: Vec<Field>,
-    /// Values, one for each field.
+    /// The rows, with one value per field.
     pub rows: Vec<Vec<Value>>,
-    /// Counts the rows as memory of the queries. To be kept as long as they are.
+    /// The reservation for `rows` in the query memory pool. Keep it for as long as the rows.
     pub memory: MemoryReservation,
 }
 
-/// How EXPLAIN runs.
+/// The combination of EXPLAIN's ANALYZE and VERBOSE options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExplainMode {
     Plan,
@@ -90,19 +91,20 @@ pub(crate) enum ExplainMode {
     AnalyzeVerbose,
 }
 
-/// What a query is planned for.
+/// The output that a query is planned for: its rows or its EXPLAIN output.
 #[derive(Clone, Copy)]
 enum Wanted {
     Rows(Receiver),
     Explanation(ExplainMode),
 }
 
-/// Plans and runs queries. DataFusion is started by the first one.
+/// The query planner. DataFusion starts lazily, with the first query that needs it.
 #[derive(Clone)]
 pub(crate) struct Planner {
     shared: Arc<Shared>,
 }
 
+/// The state that all clones of a [`Planner`] share.
 struct Shared {
     engine: Arc<Engine>,
     limits: Limits,
@@ -126,9 +128,9 @@ impl Planner {
         }
     }
 
-    /// Lets administrators subscribe to `system.*`.
+    /// Registers the `system.*` tables with the live query engine, so that administrators can subscribe to them.
     pub fn serve_system_tables(&self) {
-        // Live queries belong to the engine, which this holds.
+        // Use a weak reference to avoid a cycle: the planner holds the engine, which stores this callback.
         let shared = Arc::downgrade(&self.shared);
         let read = move |name: &str, now| {
             let shared = shared
@@ -141,7 +143,7 @@ impl Planner {
         self.shared
             .engine
             .live()
-            .serve(system::live_query_source::tables(), Box::new(read))
+            .serve(system::served::tables(), Box::new(read))
             .expect("system tables have valid names");
     }
 
@@ -166,7 +168,7 @@ impl Planner {
             .await
     }
 
-    /// The whole result as values.
+    /// Runs a query and collects all of its rows as values.
     pub async fn rows(
         &self,
         caller: &Caller,
@@ -198,7 +200,7 @@ impl Planner {
         })
     }
 
-    /// Memory for what a query gave, in the pool that all queries share.
+    /// Returns an empty reservation in the shared query memory pool, to account for a query's output.
     pub fn reservation(&self) -> Result<MemoryReservation, Error> {
         Ok(self.shared.query_engine()?.reservation())
     }
@@ -211,7 +213,7 @@ impl Planner {
         self.shared.out_of_memory()
     }
 
-    /// The columns of a query, which is planned but not run.
+    /// Plans a query without running it, and returns its result columns.
     pub async fn fields(
         &self,
         caller: &Caller,
@@ -224,7 +226,7 @@ impl Planner {
             .fields)
     }
 
-    /// The same as they stand in the query: each with the table that it comes from.
+    /// Plans a query without running it, and returns its result columns qualified by their source tables.
     pub async fn columns(
         &self,
         caller: &Caller,
@@ -261,7 +263,7 @@ impl Planner {
         let token = registration.token.clone();
         let cancel = token.clone().drop_guard();
         let running = handle.spawn(async move {
-            // Some operators run in tasks of their own, which must not outlive this one.
+            // Some operators spawn their own tasks, which must not outlive this task.
             let _cancel = token.clone().drop_guard();
             let running = within(time_max, run_to_end(plan, task, state, sender, limit_ms));
             let end = token.run_until_cancelled(running).await;
@@ -312,7 +314,7 @@ impl Planner {
         let planning = token.run_until_cancelled(&mut planning.0);
         let planned = match tokio::time::timeout_at(context.deadline.into(), planning).await {
             Ok(Some(Ok(planned))) => planned,
-            Ok(Some(Err(_))) => Err(Error::internal("planning broke down")),
+            Ok(Some(Err(_))) => Err(Error::internal("the planning task panicked")),
             Ok(None) => Err(Error::Killed),
             Err(_) => Err(self.shared.timeout()),
         }?;
@@ -373,7 +375,7 @@ impl Shared {
     }
 }
 
-/// A query that can be run.
+/// A physical plan with everything that is needed to run it.
 struct Planned {
     fields: Vec<Field>,
     logical: DFSchemaRef,
@@ -381,16 +383,16 @@ struct Planned {
     plan: Arc<dyn ExecutionPlan>,
     task: Arc<TaskContext>,
     state: SessionState,
-    /// What the plan's constants take.
+    /// The memory reserved for the plan's constants.
     constants: Option<MemoryReservation>,
     handle: Handle,
     registration: Arc<Registration>,
 }
 
-/// Everything that planning needs, on its way to another thread.
+/// The inputs for planning one query, owned so that they can move to a planning thread.
 struct Work {
     shared: Arc<Shared>,
-    /// Kept, so that the threads are there as long as their work.
+    /// The DataFusion runtime, held so that its threads outlive the task.
     engine: Arc<QueryEngine>,
     handle: Handle,
     caller: Caller,
@@ -520,7 +522,7 @@ fn explained(plan: LogicalPlan, mode: ExplainMode) -> PlanResult<LogicalPlan> {
         .build()
 }
 
-/// The schema of the batches, with what only the logical plan knows about the columns.
+/// Returns the physical plan's schema with the column metadata that only the logical plan has.
 fn described(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> SchemaRef {
     let schema = physical.schema();
     let logical = logical.schema();
@@ -534,7 +536,7 @@ fn described(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>) -> Schema
     Arc::new(Schema::new(fields.collect::<Vec<_>>()))
 }
 
-/// Ends a query after that time, however its reader spends it.
+/// Fails a query after `time_max`, including any time spent waiting for its reader.
 async fn within(
     time_max: Duration,
     running: impl Future<Output = Result<(), Error>>,
@@ -544,7 +546,8 @@ async fn within(
     ended.unwrap_or(Err(Error::Timeout { limit_ms }))
 }
 
-/// Runs a plan until its end, its first error, or until nobody reads it for as long as a statement may take.
+/// Runs a plan and sends its batches to `sender`. Stops at the end, at the first error, or when the reader has accepted
+/// no batch for the length of the statement timeout.
 async fn run_to_end(
     plan: Arc<dyn ExecutionPlan>,
     task: Arc<TaskContext>,
@@ -556,7 +559,7 @@ async fn run_to_end(
     let mut stream = match execute_stream(plan, task) {
         Ok(stream) => stream,
         Err(error) => {
-            // Nobody reads any more: nobody misses the error.
+            // Sending only fails if the reader is gone, and then nobody needs the error.
             let _ = sender.send(Err(told_running(error, &state))).await;
             return Ok(());
         }
@@ -573,6 +576,7 @@ async fn run_to_end(
     Ok(())
 }
 
+/// A task handle that aborts the task when it is dropped.
 struct AbortOnDrop<T>(JoinHandle<T>);
 
 impl<T> Drop for AbortOnDrop<T> {
@@ -581,25 +585,28 @@ impl<T> Drop for AbortOnDrop<T> {
     }
 }
 
-/// The reading end of a query.
+/// The receiving side of a running query, which enforces the statement timeout.
 struct Running {
     batches: mpsc::Receiver<Result<RecordBatch, Error>>,
     running: AbortOnDrop<Result<(), Error>>,
-    /// Cancels the operators when it is dropped.
+    /// A guard that cancels the operators when it is dropped.
     cancel: Option<DropGuard>,
     deadline: Pin<Box<Sleep>>,
-    /// When the reader got the last batch, until it asks for the next. That time is not the query's.
+    /// The time when the reader received the last batch, until it polls for the next one. That interval does not count
+    /// towards the timeout.
     handed_over: Option<Instant>,
     limit_ms: u64,
     ended: bool,
 }
 
 impl Running {
-    /// The plan has given all that it gives: it is done, took too long, or panicked.
+    /// Polls for the outcome of the task after its last batch: it completed, timed out or panicked.
     fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<RecordBatch, Error>>> {
         match Pin::new(&mut self.running.0).poll(context) {
             Poll::Ready(Ok(end)) => Poll::Ready(end.err().map(Err)),
-            Poll::Ready(Err(_)) => Poll::Ready(Some(Err(Error::internal("the query broke down")))),
+            Poll::Ready(Err(_)) => {
+                Poll::Ready(Some(Err(Error::internal("the query task panicked"))))
+            }
             Poll::Pending => Poll::Pending,
         }
     }
@@ -616,7 +623,7 @@ impl Stream for Running {
             let deadline = self.deadline.deadline() + handed_over.elapsed();
             self.deadline.as_mut().reset(deadline);
         }
-        // First: a query that always has another batch ready ends in time too.
+        // Check the deadline first, so that a query that always has a batch ready still times out.
         let next = if self.deadline.as_mut().poll(context).is_ready() {
             let limit_ms = self.limit_ms;
             Poll::Ready(Some(Err(Error::Timeout { limit_ms })))

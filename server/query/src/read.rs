@@ -1,4 +1,5 @@
-//! SELECT and EXPLAIN: by key or directly where that will do, else through the planner, all in one snapshot.
+//! Executes SELECT and EXPLAIN. A query runs as a primary key lookup or a direct read if possible, and through the
+//! planner otherwise. All attempts use the same snapshot.
 
 mod direct_query;
 pub(crate) mod point_lookup;
@@ -22,9 +23,11 @@ use crate::prepared::direct_plan::{DirectPlan, tables_of};
 use crate::prepared::statement_cache::Prepared;
 use crate::request::statement_env::Call;
 
-/// A stream may wait long for its reader. Larger ones come from the planner, which counts their memory.
+/// The largest direct result that is streamed. A stream may wait a long time for its reader, so larger results go
+/// through the planner, which accounts for their memory.
 const UNCOUNTED_BYTES_MAX: usize = 1 << 20;
 
+/// Runs a SELECT or EXPLAIN and returns its complete result.
 pub(crate) async fn answer(
     call: &Call<'_>,
     prepared: &Prepared,
@@ -56,7 +59,7 @@ async fn search(
     Box::pin(async { collect(call, planned(call, moment, query).await?).await }).await
 }
 
-/// A SELECT as batches.
+/// Runs a SELECT and returns a stream of batches.
 pub(crate) async fn batches(
     call: &Call<'_>,
     prepared: &Prepared,
@@ -82,7 +85,8 @@ pub(crate) async fn batches(
     planned(call, moment, query).await
 }
 
-/// The rows of a query that a write has made, and their memory, to be kept as long as they are.
+/// Runs a query that a write statement generated. Returns the rows and their memory reservation, which must be kept for
+/// as long as the rows.
 pub(crate) async fn values(
     call: &Call<'_>,
     query: &ast::Query,
@@ -116,7 +120,7 @@ fn context_at(call: &Call<'_>, moment: Moment) -> StatementContext {
     }
 }
 
-/// The planner's plans, and in a last row how the query is answered if that is without them.
+/// Returns the planner's plans. If the query would run as a direct read, an extra last row describes that read.
 pub(crate) async fn explain(
     call: &Call<'_>,
     prepared: &Prepared,
@@ -128,7 +132,7 @@ pub(crate) async fn explain(
         query,
     } = statement
     else {
-        return Err(Error::internal("EXPLAIN of another statement"));
+        return Err(Error::internal("expected an EXPLAIN statement"));
     };
     let mode = match (analyze, verbose) {
         (true, true) => ExplainMode::AnalyzeVerbose,
@@ -142,7 +146,7 @@ pub(crate) async fn explain(
         .planner
         .explain(call.caller, query, mode, &context_at(call, moment.clone()))
         .await?;
-    // A file that cannot be read is no reason to show no plan.
+    // Show the plans even if the direct read fails, for example on an unreadable file.
     if let Some(plan) = prepared.direct(&moment.catalog, &call.namespace, query)
         && let Ok(Some(rows)) = plan.run(call, &moment).await
     {
@@ -155,7 +159,7 @@ pub(crate) async fn explain(
     Ok(plans)
 }
 
-/// Runs a query to its end.
+/// Runs a query to completion and encodes its rows.
 pub(crate) async fn collect(call: &Call<'_>, selection: Selection) -> Result<Answer, Error> {
     let Selection {
         fields, mut stream, ..

@@ -1,6 +1,6 @@
-//! `system.*` and `information_schema.*`: tables that the server fills when a statement names them.
+//! The virtual tables of `system` and `information_schema`, whose rows are generated when a statement reads them.
 //!
-//! Who may not see one gets the same answer as for a table that does not exist.
+//! A caller who may not see a table gets the same error as for a table that does not exist.
 
 pub(crate) mod api_keys;
 mod audit_log;
@@ -48,7 +48,7 @@ use context::SystemContext;
 pub(crate) const SYSTEM: &str = "system";
 const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// A table that the server fills.
+/// The definition of a system table.
 struct ServerTable {
     namespace: &'static str,
     name: &'static str,
@@ -56,21 +56,21 @@ struct ServerTable {
     rows: Rows,
 }
 
-/// How the rows of a table are read.
+/// The way in which a system table produces its rows.
 enum Rows {
-    /// All at once, when a statement is planned.
+    /// All rows are built when the statement is planned.
     All(fn(&SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error>),
-    /// While it runs.
+    /// Rows are read page by page while the statement runs.
     Pages(fn(&SystemContext<'_>) -> paged_table::Open),
 }
 
-/// Tables of `system` whose rows depend on the caller.
+/// The system tables that every user may read. Their rows depend on the caller.
 const OF_EVERYBODY: [&str; 4] = ["live", "live_queries", "queries", "sessions"];
 
-/// Tables of `system` of which administrators too see only their own rows. They have no live queries.
+/// The system tables in which even administrators see only their own rows. They do not support live queries.
 const PRIVATE: [&str; 2] = ["query_history", "saved_queries"];
 
-/// Every table that the server fills, in order of name.
+/// All system tables, sorted by name.
 const TABLES: &[ServerTable] = &[
     information_schema::COLUMNS,
     information_schema::SCHEMATA,
@@ -105,7 +105,9 @@ const TABLES: &[ServerTable] = &[
 ];
 
 impl ServerTable {
-    /// `system.*` is for administrators, `jobs` and the tables about topics for services too; `information_schema` and some tables show everybody what they may see.
+    /// Returns whether the caller may read the table. Administrators may read all tables. Services may also read `jobs`
+    /// and the topic tables. `information_schema` and the per-user tables are open to everyone, and only show rows that
+    /// the caller may see.
     fn is_for(&self, caller: &Caller) -> bool {
         self.namespace == INFORMATION_SCHEMA
             || OF_EVERYBODY.contains(&self.name)
@@ -137,24 +139,24 @@ fn find(namespace: &str, name: &str) -> Option<&'static ServerTable> {
         .find(|table| table.namespace == namespace && table.name == name)
 }
 
-/// Whether the name lies in a namespace of the server, so that no user's table can have it.
+/// Returns whether the name is in a reserved namespace, where no user table can exist.
 pub(crate) fn is_server_name(namespace: &str, _name: &str) -> bool {
     RESERVED_NAMESPACES.contains(&namespace)
 }
 
-/// Whether the table exists for the caller.
+/// Returns whether the table exists and is visible to the caller.
 pub(crate) fn sees(caller: &Caller, namespace: &str, name: &str) -> bool {
     find(namespace, name).is_some_and(|table| table.is_for(caller))
 }
 
-/// The columns of the table, if it exists for the caller.
+/// Returns the table's columns, if it is visible to the caller.
 pub(crate) fn fields_of(caller: &Caller, namespace: &str, name: &str) -> Option<Vec<Field>> {
     find(namespace, name)
         .filter(|table| table.is_for(caller))
         .map(ServerTable::fields)
 }
 
-/// Namespace and name of each table that exists for the caller.
+/// Returns the namespace and name of each table that is visible to the caller.
 pub(crate) fn visible_names(
     caller: &Caller,
 ) -> impl Iterator<Item = (&'static str, &'static str)> + use<'_> {
@@ -164,7 +166,7 @@ pub(crate) fn visible_names(
         .map(|table| (table.namespace, table.name))
 }
 
-/// The table with its rows; `None` if it does not exist for the caller.
+/// Returns a provider for the table's rows, or `None` if the table is not visible to the caller.
 pub(crate) fn source(
     world: &SystemContext<'_>,
     namespace: &str,
@@ -184,7 +186,8 @@ pub(crate) fn source(
     )))
 }
 
-/// Counts a row of a table that may not fit into memory, before the next one is read.
+/// Charges a row to the query's memory limit. Call it before reading the next row of a table that may not fit in
+/// memory.
 fn counted(world: &SystemContext<'_>, row: Vec<Value>) -> Result<Vec<Value>, Error> {
     match memory::add_constant(arrow_conversion::row_bytes(&row)) {
         Some(Err(error)) => Err(told(error, world.state)),

@@ -1,7 +1,7 @@
-//! What one statement or transaction is about to write, before it is ordered.
+//! Collects the pending writes of one statement or transaction, before they are proposed to the engine.
 //!
-//! Later statements of a transaction read through it, so that they see the earlier ones. It becomes one command (I3),
-//! whose updates and deletes name the versions that they replace (I10).
+//! Later statements of a transaction read through the write set, so they see the earlier writes. The write set becomes
+//! one command (I3), whose updates and deletes name the row versions that they replace (I10).
 
 pub(crate) mod policy_checks;
 mod row_authors;
@@ -23,38 +23,40 @@ use crate::context::read_view::Moment;
 use crate::error::Error;
 use row_authors::Authors;
 
-/// Old rows that one command carries, outside of its limit. With more, subscribers read on from storage.
+/// The maximum size of the old rows that one command includes, in addition to its own size limit. Beyond that,
+/// subscriptions catch up from storage.
 const OLD_BYTES_MAX: usize = 1 << 20;
 
-const READS_NOTHING: Error = Error::internal("a work that reads nothing reads");
+const READS_NOTHING: Error = Error::internal("a write set without a read view tried to read");
 
-/// Whether later statements must find what earlier ones wrote.
+/// The unit that a write set covers. In a transaction, later statements must be able to find the earlier writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     OneStatement,
     Transaction,
 }
 
-/// Of which replaced versions a command carries keys and old rows.
+/// The replaced row versions whose keys and old values a command includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Carried {
     Cold,
-    /// After a try was stale. A flush may have come between reading and applying, and in a busy table one always would.
+    /// All versions, used after an attempt was rejected as stale. A flush may have happened between the read and the
+    /// apply, and on a busy table that would happen on every attempt.
     All,
 }
 
-/// Pending writes.
+/// The pending writes of one statement or transaction, grouped by slice.
 pub(crate) struct Work {
     extent: Extent,
-    /// What all of its statements read; `None` if it looks for no rows.
+    /// The view that all statements read, or `None` if they look up no rows.
     moment: Option<Moment>,
     slices: Vec<SliceWork>,
     budget: Budget,
-    /// Names of the unique indexes that ON CONFLICT has looked at.
+    /// The names of the unique indexes that ON CONFLICT has checked.
     pub arbiters: BTreeSet<String>,
 }
 
-/// Bytes of rows that a command may still hold.
+/// The bytes of row data that a command may still hold.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
     bytes: usize,
@@ -62,7 +64,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Fails if so many bytes are too many.
+    /// Fails if `more` additional bytes would exceed the limit.
     pub fn check(&self, more: usize) -> Result<(), Error> {
         if self.bytes + more > self.bytes_max {
             return Err(Error::StatementTooLarge {
@@ -78,22 +80,24 @@ impl Budget {
     }
 }
 
+/// The pending writes to one slice.
 struct SliceWork {
     table: Arc<Table>,
     scope: Scope,
     slice: Slice,
-    /// In the order in which the rows were touched first.
+    /// The pending rows, in the order in which they were first written.
     entries: Vec<Entry>,
     by_key: HashMap<RowKey, usize>,
-    /// `None` if the work looks for no rows.
+    /// The lookup for stored rows, or `None` if the write set has no read view.
     stored: Option<Lookup>,
-    /// Those of the replaced versions that may lie in segments, with their rows as far as the command carries them.
+    /// The replaced versions that may be in segments, each with its old row if the command includes it.
     cold: BTreeMap<SeqId, Option<Row>>,
     authors: Authors,
 }
 
 impl SliceWork {
-    /// Only rows with keys are read through it, which no time hides.
+    /// Returns a reader for the slice. The time is irrelevant, because it only reads rows by key, and those never
+    /// expire.
     fn reader(&self, snapshot: &Snapshot) -> SliceReader {
         SliceReader::new(
             snapshot,
@@ -112,32 +116,32 @@ impl SliceWork {
     }
 }
 
-/// One row: what was there and what will be.
+/// The pending change to one row.
 struct Entry {
-    /// Unknown for rows that nobody looks for.
+    /// The primary key, or `None` if the row is never looked up.
     key: Option<RowKey>,
-    /// The version that is replaced.
+    /// The sequence number of the version that is replaced.
     base: Option<SeqId>,
     row: Option<Row>,
-    /// The value depends on what was read, so the key is locked while the command is on its way.
+    /// Whether the change depends on a read, in which case the key is locked while the command is in flight.
     conditional: bool,
 }
 
-/// Names a pending row, for numbers that are given out later.
+/// A handle to a pending row, used to find its sequence number after the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ticket {
     slice: usize,
     entry: usize,
 }
 
-/// Index of a slice in a [`Work`].
+/// The index of a slice in a [`WriteSet`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SliceId(usize);
 
-/// A live row.
+/// A live row that a lookup found, either stored or pending.
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
-    /// `None` if the row was written by this work.
+    /// The row's sequence number, or `None` if this write set wrote the row.
     pub seq: Option<SeqId>,
     pub row: Row,
 }
@@ -150,7 +154,8 @@ impl Found {
         }
     }
 
-    /// The row's number, for expressions. Ordering gives it out, so a row of this work has none for those that ask.
+    /// Returns the row's sequence number for evaluating expressions. A pending row has none yet, so this fails if the
+    /// expression uses `_seq`.
     pub fn seq_for(&self, uses_seq: bool) -> Result<SeqId, Error> {
         match self.seq {
             None if uses_seq => Err(Error::unsupported(
@@ -161,14 +166,14 @@ impl Found {
     }
 }
 
-/// A key on whose version the work depends.
+/// A key whose current version the write set depends on.
 #[derive(Clone, Debug)]
 pub(crate) struct Guard {
     pub slice: Slice,
     pub key: RowKey,
 }
 
-/// The writes of a command, and where each pending row stands in it.
+/// The final writes of a command, and the position of each pending row in it.
 pub(crate) struct Sealed {
     pub writes: Vec<TableWrite>,
     tables: Vec<Arc<Table>>,
@@ -176,7 +181,7 @@ pub(crate) struct Sealed {
 }
 
 impl Sealed {
-    /// The place of a row's mutation; `None` if the row did not stay.
+    /// Returns the position of a row's mutation in the command, or `None` if the row was not written in the end.
     pub fn offset(&self, ticket: Ticket) -> Option<u64> {
         self.offsets
             .get(ticket.slice)?
@@ -185,7 +190,7 @@ impl Sealed {
             .flatten()
     }
 
-    /// The same when nothing will be written: no row has a number.
+    /// Discards the writes for a rollback, so that no row gets a sequence number.
     pub fn discarded(self) -> Self {
         Self {
             writes: Vec::new(),
@@ -217,7 +222,8 @@ impl Work {
         self.extent
     }
 
-    /// For rows that are made before they are written: a copy, so that they count once here.
+    /// Returns a copy of the budget, for rows that are built before they are added. Using a copy avoids charging them
+    /// twice.
     pub fn budget(&self) -> Budget {
         self.budget
     }
@@ -226,7 +232,7 @@ impl Work {
         self.moment.as_ref()
     }
 
-    /// The slice in which rows of `table` will be written.
+    /// Returns the id for the slice of `table` in `scope`, adding the slice if it is new.
     pub fn slice(&mut self, table: &Arc<Table>, scope: &Scope) -> SliceId {
         let known =
             |work: &SliceWork| work.table.def.number == table.def.number && work.scope == *scope;
@@ -255,8 +261,8 @@ impl Work {
         &mut self.slices[id.0].authors
     }
 
-    /// Whether a query of the caller may give other rows of the table after this work than before: they were written, or the
-    /// memberships were that its policies read.
+    /// Returns whether the pending writes can change the rows that the caller sees in `table`. That is the case if they
+    /// write the table itself, or a membership table that its policies read.
     pub fn has_changed(&self, caller: &Caller, table: &Table) -> bool {
         let is_written = |number| self.entries_of(number).next().is_some();
         let mut queries = table.def.member_queries(Purpose::Read);
@@ -264,7 +270,7 @@ impl Work {
             || (caller.needs_permit(&table.def) && queries.any(|query| is_written(query.table)))
     }
 
-    /// What was written to the tables that the policies for a purpose read.
+    /// Returns the pending writes to the membership tables that the table's policies for `purpose` read.
     pub fn pending_members(&self, table: &TableDef, purpose: Purpose) -> PendingRows<'_> {
         let mut pending = PendingRows::new();
         for query in table.member_queries(purpose) {
@@ -288,8 +294,8 @@ impl Work {
         self.slices.iter().all(|work| work.entries.is_empty())
     }
 
-    /// A new row. Whether its key is free is found out by apply; in a transaction here too, since the row may be changed
-    /// or removed again before apply sees it.
+    /// Adds a new row. `apply` checks for duplicate keys. In a transaction the key is also checked here, because the
+    /// row may be updated or deleted again before `apply` sees it.
     pub fn insert(&mut self, id: SliceId, row: Row) -> Result<Ticket, Error> {
         let extent = self.extent;
         let work = &self.slices[id.0];
@@ -328,7 +334,7 @@ impl Work {
         Ok(Ticket { slice: id.0, entry })
     }
 
-    /// Whether a row with that key lives. Reads no file.
+    /// Returns whether a live row has this key. It reads no segment file.
     pub fn has(&mut self, id: SliceId, key: &RowKey) -> Result<bool, Error> {
         let work = &mut self.slices[id.0];
         match work.pending(key) {
@@ -337,7 +343,7 @@ impl Work {
         }
     }
 
-    /// The rows that will be written, as far as statements can find them.
+    /// Returns the pending rows that can be looked up by key.
     pub fn pending_rows(&self, id: SliceId) -> impl Iterator<Item = (&RowKey, &Row)> {
         self.slices[id.0]
             .entries
@@ -349,7 +355,8 @@ impl Work {
         self.slices[id.0].pending(key)?.row.as_ref()
     }
 
-    /// The key of the row that has these values in a unique index, unless the work changes that row. Reads no file.
+    /// Returns the key of the stored row that has these values in a unique index, unless the write set changes that
+    /// row. It reads no segment file.
     pub fn stored_holder(
         &self,
         id: SliceId,
@@ -367,7 +374,8 @@ impl Work {
         Ok(found.map(|entry| entry.key))
     }
 
-    /// The live row with that key, whatever policies say: a write may meet a row that it may not read. `upcoming` are those that the statement looks for next.
+    /// Returns the live row with this key, ignoring policies, because a write can conflict with a row that the caller
+    /// may not read. `upcoming` lists the keys that the statement will look up next.
     pub async fn find(
         &mut self,
         id: SliceId,
@@ -385,8 +393,8 @@ impl Work {
             .map(Found::stored))
     }
 
-    /// Puts `row` in the place of what [`find`](Self::find) gave for the key: nothing, a stored version or a pending
-    /// row. `None` removes.
+    /// Replaces whatever [`find`](Self::find) returned for the key: nothing, a stored version or a pending row. A `row`
+    /// of `None` deletes the row.
     pub fn put(
         &mut self,
         id: SliceId,
@@ -412,7 +420,7 @@ impl Work {
         )
     }
 
-    /// Removes a row of a STREAM table, which has no key.
+    /// Deletes a row of a STREAM table by sequence number, because such rows are not stored by key.
     pub fn remove_seq(&mut self, id: SliceId, seq: SeqId) -> Result<Ticket, Error> {
         self.push(
             id,
@@ -441,7 +449,7 @@ impl Work {
         })
     }
 
-    /// The keys on whose versions the work depends.
+    /// Returns the keys whose versions the write set depends on.
     pub fn guards(&self) -> Vec<Guard> {
         let of_slice = |work: &'_ SliceWork| {
             let guard = |entry: &Entry| {
@@ -456,7 +464,7 @@ impl Work {
         self.slices.iter().flat_map(of_slice).collect()
     }
 
-    /// Whether each of those versions is still the live one.
+    /// Returns whether every version that the write set depends on is still the live version.
     pub fn is_still_live(&self, snapshot: &Snapshot) -> Result<bool, Error> {
         for work in &self.slices {
             let reader = work.reader(snapshot);
@@ -471,14 +479,15 @@ impl Work {
         Ok(true)
     }
 
-    /// Apply reads no file, but subscribers and topics are told old values: the command has to carry those of cold rows.
+    /// Fetches the old values of replaced cold rows. Subscriptions and topics need old values, and `apply` reads no
+    /// segment files, so the command has to include them.
     pub async fn fetch_old_rows(&mut self, carried: Carried) -> Result<(), Error> {
         let mut bytes = 0;
         for work in &mut self.slices {
             let Some(stored) = &mut work.stored else {
                 continue;
             };
-            // Topics cannot read on from storage.
+            // Unlike subscriptions, topics cannot catch up from storage.
             let needs_all = work.authors.needs_old_rows;
             let keyed = work.entries.iter().filter(|entry| entry.key.is_some());
             let versions = keyed.filter_map(|entry| entry.base);
@@ -503,7 +512,7 @@ impl Work {
         Ok(())
     }
 
-    /// The mutations in order: slice by slice, rows as they were touched first.
+    /// Converts the pending rows to mutations, ordered by slice and then by when each row was first written.
     pub fn seal(self) -> Sealed {
         let mut sealed = Sealed {
             writes: Vec::new(),
@@ -550,13 +559,13 @@ impl Work {
     }
 }
 
-/// What a delete adds to a command.
+/// The number of bytes that a delete adds to a command.
 const SEQ_BYTES: usize = 10;
 
-/// The key of a whole row.
+/// Returns the primary key of a complete row.
 pub(crate) fn key_of(table: &Table, row: &Row) -> Result<RowKey, Error> {
     table
         .layouts
         .key_of(row)
-        .ok_or_else(|| Error::internal("a row without key"))
+        .ok_or_else(|| Error::internal("a row has no primary key"))
 }

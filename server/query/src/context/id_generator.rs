@@ -1,4 +1,4 @@
-//! New ids: the only randomness in statements, fixed before a write is ordered (I2).
+//! Generates ids. They are the only source of randomness in a statement, and are fixed before a write is proposed (I2).
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use kalam_engine::Engine;
 use kalam_model::Timestamp;
 use kalam_sql::IdSource;
 
-/// Ids of this server.
+/// The generator behind `SNOWFLAKE_ID()`, `UUID_V7()` and `ULID()` on this server.
 pub(crate) struct Ids {
     engine: Arc<Engine>,
 }
@@ -24,7 +24,8 @@ impl IdSource for Ids {
 
     fn uuid_v7(&self, now: Timestamp) -> [u8; 16] {
         let mut random = random();
-        // The first 48 bits are the time; the counter that rises within a millisecond comes from the snowflakes.
+        // The first 48 bits are the time. The snowflake generator supplies a counter that increases within a
+        // millisecond.
         let counter = self.engine.snowflakes().next(now) & 0xfff;
         random[0..2].copy_from_slice(&u16::try_from(counter).unwrap_or_default().to_be_bytes());
         let tail: [u8; 10] = random[..10].try_into().expect("10 of 16 bytes");
@@ -40,7 +41,6 @@ impl IdSource for Ids {
 
 fn random() -> [u8; 16] {
     let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes)
-        .expect("the system has random numbers, as it had when the server started");
+    getrandom::fill(&mut bytes).expect("the system's random source worked at startup");
     bytes
 }

@@ -6,10 +6,10 @@ use kalam_engine::{Catalog, Engine, Permits, Rights};
 use kalam_model::Caller;
 use kalam_store::Snapshot;
 
-/// The database at one moment. Cheap to clone.
+/// The rows and the catalog at one point in time. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Moment {
-    /// Older than the catalog, so that no row is of a version that the catalog does not know.
+    /// The rows. The snapshot is taken before the catalog, so that the catalog knows the schema version of every row.
     pub snapshot: Snapshot,
     pub catalog: Arc<Catalog>,
 }
@@ -23,6 +23,7 @@ impl Moment {
         }
     }
 
+    /// Returns the caller's permissions in this view.
     pub fn rights<'a>(&'a self, permits: &'a Permits, caller: &'a Caller) -> Rights<'a> {
         Rights {
             permits,

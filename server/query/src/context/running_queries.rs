@@ -1,4 +1,4 @@
-//! The queries that the planner is working on, for `system.queries` and KILL QUERY.
+//! Tracks the queries that are being planned or executed, for `system.queries` and KILL QUERY.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,16 +10,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::statement_context::StatementContext;
 
-/// Characters of a statement that are kept for `system.queries`.
+/// The maximum number of characters of a statement that `system.queries` shows.
 pub(crate) const SQL_CHARS_MAX: usize = 1_024;
 
-/// One running query.
+/// A running query, as listed in `system.queries`.
 #[derive(Clone, Debug)]
 pub(crate) struct QueryInfo {
     pub id: String,
     /// The account that sent the statement.
     pub user: UserId,
-    /// The user of EXECUTE AS USER.
+    /// The impersonated user, inside EXECUTE AS USER.
     pub as_user: Option<UserId>,
     pub sql: String,
     pub request_id: Option<String>,
@@ -27,10 +27,11 @@ pub(crate) struct QueryInfo {
     pub token: CancellationToken,
 }
 
-/// All running queries of a server.
+/// The registry of a server's running queries.
 #[derive(Debug)]
 pub(crate) struct RunningQueries {
-    /// Starts at the time in microseconds, so that an id from before a restart names no other query.
+    /// The number of the next query. It starts at the current time in microseconds, so that an id from before a restart
+    /// does not match a new query.
     next_number: AtomicI64,
     queries: Mutex<BTreeMap<i64, QueryInfo>>,
 }
@@ -43,7 +44,7 @@ impl RunningQueries {
         }
     }
 
-    /// Lists a query of the server `node` until the registration is dropped.
+    /// Lists a query as running on `node` until the returned registration is dropped.
     pub fn register(
         self: &Arc<Self>,
         node: impl std::fmt::Display,
@@ -69,7 +70,8 @@ impl RunningQueries {
         }
     }
 
-    /// Administrators see all queries, and everybody else their own. Oldest first.
+    /// Returns the queries that the caller may see, oldest first. Administrators see all queries, and other users their
+    /// own.
     pub fn visible_to(&self, caller: &Caller) -> Vec<QueryInfo> {
         let is_visible = |query: &&QueryInfo| caller.role.is_admin() || query.user == caller.user;
         let queries = self.queries.lock();
@@ -77,8 +79,8 @@ impl RunningQueries {
     }
 }
 
-/// Keeps a query listed. The query's session and the stream of each of its operators share it, so the query stays listed until
-/// its last operator has stopped.
+/// A guard that keeps a query listed. The query's session and the stream of each of its operators share it, so the
+/// query stays listed until its last operator has stopped.
 #[derive(Debug)]
 pub(crate) struct Registration {
     pub token: CancellationToken,

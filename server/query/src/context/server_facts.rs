@@ -1,4 +1,4 @@
-//! What the server tells the executor about itself.
+//! Information that the server passes to the executor for use in system tables.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use kalam_model::Timestamp;
 use parking_lot::Mutex;
 
-/// What tables of `system` say about this server.
+/// The server's version, settings, recent log lines and recent metrics, as shown in system tables.
 #[derive(Clone, Debug, Default)]
 pub struct ServerFacts {
     pub version: String,
@@ -16,14 +16,14 @@ pub struct ServerFacts {
     pub metrics: Recent<MetricsSample>,
 }
 
-/// One row of `system.settings`. Secrets never stand here.
+/// One row of `system.settings`. It never contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingRow {
     pub name: String,
     pub value: String,
     pub description: String,
     pub category: String,
-    /// `default`, `file`, `environment`, `flag`.
+    /// The source of the value: `default`, `file`, `environment` or `flag`.
     pub origin: String,
 }
 
@@ -38,13 +38,13 @@ pub struct LogLine {
     pub message: String,
 }
 
-/// One row of `system.metrics`. Rates and latencies are of the time since the sample before.
+/// One row of `system.metrics`. Rates and latencies cover the time since the previous sample.
 #[derive(Debug)]
 pub struct MetricsSample {
     pub at: Timestamp,
     pub writes_per_second: f64,
     pub requests_per_second: f64,
-    /// The 50th, 95th and 99th percentile; none without requests.
+    /// The 50th, 95th and 99th percentiles, or `None` if there were no requests.
     pub latency_ms: [Option<f64>; 3],
     pub subscriptions: usize,
     pub sockets: usize,
@@ -52,7 +52,7 @@ pub struct MetricsSample {
     pub disk_bytes: Option<u64>,
 }
 
-/// The newest entries of something that goes on, each with its number. Clones share them.
+/// A ring buffer of the most recent entries, numbered in order. Clones share the buffer.
 #[derive(Debug)]
 pub struct Recent<T>(Arc<Mutex<VecDeque<(u64, T)>>>);
 
@@ -68,7 +68,7 @@ impl<T> Recent<T> {
         entries.push_back((number, entry));
     }
 
-    /// Oldest first.
+    /// Calls `read` with the number and value of each entry, oldest first.
     pub(crate) fn map<R>(&self, read: impl Fn(u64, &T) -> R) -> Vec<R> {
         self.0
             .lock()

@@ -7,23 +7,23 @@ use kalam_sql::RoundedParams;
 
 use super::read_view::Moment;
 
-/// What is fixed for one statement before it is planned.
+/// The planner's input for one statement. Unlike `StatementEnv`, it owns its data, so it can move to a planning thread.
 #[derive(Clone)]
 pub(crate) struct StatementContext {
-    /// Of names without one.
+    /// The namespace of unqualified names.
     pub namespace: Namespace,
     /// The beginning of the statement, for `system.queries`.
     pub sql: String,
-    /// `X-Request-ID`, by which a client finds its query there.
+    /// The `X-Request-ID` header, by which a client finds its query in `system.queries`.
     pub x_request_id: Option<String>,
-    /// `$1`, `$2`, …
+    /// The values of `$1`, `$2`, …
     pub params: Vec<serde_json::Value>,
-    /// Those that are not what was written.
+    /// The numeric parameters that lost precision when the request's JSON was parsed.
     pub rounded: Option<RoundedParams>,
-    /// What NOW() gives.
+    /// The value of `NOW()`.
     pub now: Timestamp,
-    /// What the statement reads.
+    /// The state of the database that the statement reads.
     pub moment: Moment,
-    /// When the statement fails with STATEMENT_TIMEOUT.
+    /// The time at which the statement fails with `STATEMENT_TIMEOUT`.
     pub deadline: Instant,
 }

@@ -94,7 +94,7 @@ const REWORDINGS: [(&str, &str); 13] = [
     ),
 ];
 
-/// Patterns of what DataFusion does not implement, each with what we call it and a hint.
+/// Patterns for features that DataFusion does not implement, each with our name for the feature and a hint.
 const UNSUPPORTED: [(&str, &str, Option<&str>); 10] = [
     (
         r"logical expression OuterReferenceColumn",
@@ -143,10 +143,11 @@ const UNSUPPORTED: [(&str, &str, Option<&str>); 10] = [
 ];
 
 fn compiled(pattern: &str) -> Regex {
-    Regex::new(pattern).expect("the patterns of this file are valid")
+    Regex::new(pattern).expect("the patterns in this file are valid")
 }
 
-/// The first of `patterns` that matches: its position, and `replacement` of that position with the captures filled in.
+/// Finds the first of `patterns` that matches. Returns its index, and the `replacement` for that index with the
+/// captures filled in.
 fn first_match(
     patterns: &[Regex],
     message: &str,
@@ -161,7 +162,7 @@ fn first_match(
     })
 }
 
-/// Our wording of a message that we know.
+/// Returns our wording for a known message.
 pub(super) fn reworded(message: &str) -> Option<String> {
     static PATTERNS: LazyLock<[Regex; REWORDINGS.len()]> =
         LazyLock::new(|| REWORDINGS.map(|(pattern, _)| compiled(pattern)));
@@ -169,14 +170,15 @@ pub(super) fn reworded(message: &str) -> Option<String> {
     Some(with_sql_types(&text))
 }
 
-/// Any message in our form: lower case, without a full stop and without internals.
+/// Normalizes any message to our style: lower case, without a full stop and without internals.
 pub(super) fn plain(message: &str) -> String {
     static PREFIXES: LazyLock<Regex> = LazyLock::new(|| {
         compiled(
             r"^(?:(?:Error during planning|(?:Execution|Internal|Arrow|Schema|External) error): )+",
         )
     });
-    // A struct in debug output, a path of Rust, or the request to report a bug. Quoted values are skipped.
+    // Matches a struct in debug output, a Rust path, or DataFusion's request to report a bug. Quoted values are
+    // skipped.
     static INTERNALS: LazyLock<Regex> = LazyLock::new(|| {
         compiled(r"\B'[^']*'|(\b[A-Z]\w*(?:\(\w+)* \{ \w+: |\b\w+::\w+::|DataFusion)")
     });
@@ -192,12 +194,12 @@ pub(super) fn plain(message: &str) -> String {
     lower_first(message.trim().trim_end_matches('.'))
 }
 
-/// The error for a message of DataFusion's planner.
+/// Returns the error for a message from DataFusion's planner.
 pub(super) fn invalid_query(message: &str) -> Error {
     static UNKNOWN_FUNCTION: LazyLock<Regex> =
         LazyLock::new(|| compiled(r"(?s)^Invalid function '(.*)'\.\nDid you mean '(.*)'\?"));
     match UNKNOWN_FUNCTION.captures(message) {
-        // DataFusion suggests the closest name, however far it is.
+        // DataFusion suggests the closest name, however different it is.
         Some(names) => Error::FunctionNotFound {
             name: names[1].to_owned(),
             suggestion: nearest(&names[1], once(names[2].to_owned())),
@@ -208,7 +210,7 @@ pub(super) fn invalid_query(message: &str) -> Error {
     }
 }
 
-/// The error for something that DataFusion does not implement.
+/// Returns the error for a feature that DataFusion does not implement.
 pub(super) fn unsupported(message: &str) -> Error {
     static PATTERNS: LazyLock<[Regex; UNSUPPORTED.len()]> =
         LazyLock::new(|| UNSUPPORTED.map(|(pattern, ..)| compiled(pattern)));
@@ -226,7 +228,7 @@ pub(super) fn unsupported(message: &str) -> Error {
     let message = plain(message);
     match VERDICT.replace(&message, "") {
         what if what != message => Error::unsupported(what),
-        // A whole sentence, such as "the delimiter must be a string literal".
+        // The message is a complete sentence, such as "the delimiter must be a string literal".
         _ => Error::Unsupported {
             what: "this query".to_owned(),
             hint: Some(message.clone()),

@@ -1,4 +1,4 @@
-//! DataFusion's errors as KalamDB tells them.
+//! Converts DataFusion's errors to this crate's error type.
 
 use arrow::error::ArrowError;
 use datafusion::common::error::GenericError;
@@ -10,21 +10,22 @@ use super::Error;
 use super::datafusion_messages::{self, plain};
 use super::name_suggestions::nearest;
 
-/// An error of planning.
+/// Converts an error that occurred during planning.
 pub(crate) fn told(error: DataFusionError, state: &SessionState) -> Error {
     tell(error, state, Phase::Planning)
 }
 
-/// An error of planning after names and types were found right.
+/// Converts an error that occurred during optimization, after names and types were resolved.
 pub(crate) fn told_optimizing(error: DataFusionError, state: &SessionState) -> Error {
     tell(error, state, Phase::Optimizing)
 }
 
-/// An error of a query that ran.
+/// Converts an error that occurred during execution.
 pub(crate) fn told_running(error: DataFusionError, state: &SessionState) -> Error {
     tell(error, state, Phase::Running)
 }
 
+/// The stage of a query in which an error occurred.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Planning,
@@ -61,7 +62,7 @@ fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
                 message: arrow_message(&other),
             },
         },
-        // The join of a subquery has lost it.
+        // The column existed before optimization, so rewriting a subquery as a join has lost it.
         DataFusionError::SchemaError(..) if phase == Phase::Optimizing => unsupported_subquery(),
         DataFusionError::SchemaError(error, _) => schema_error(*error),
         DataFusionError::SQL(error, _) => Error::Plan {
@@ -78,7 +79,7 @@ fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
         },
         DataFusionError::NotImplemented(message) => unsupported(&message),
         DataFusionError::ResourcesExhausted(_) => memory(state),
-        // The message may hold literals of the query.
+        // Do not log or return the message, because it may contain literals from the query.
         DataFusionError::Internal(_) => {
             tracing::warn!("DataFusion could not handle a query");
             match phase {
@@ -94,7 +95,7 @@ fn tell(error: DataFusionError, state: &SessionState, phase: Phase) -> Error {
     }
 }
 
-/// For an error that several partitions share.
+/// Converts an error that several partitions share, and that therefore cannot be moved.
 fn tell_by_reference(error: &DataFusionError, state: &SessionState, phase: Phase) -> Error {
     match error.find_root() {
         DataFusionError::ResourcesExhausted(_) => memory(state),
@@ -136,19 +137,20 @@ fn from_dialect(error: GenericError) -> GenericError {
 }
 
 fn unsupported(message: &str) -> Error {
-    // So DataFusion writes any subquery for which it has found no join.
+    // DataFusion prints `<subquery>` for any subquery that it could not rewrite as a join.
     if message.contains("<subquery>") {
         return unsupported_subquery();
     }
     if message.contains("retract_batch") {
         return Error::unsupported(
-            "this aggregate over a window frame that begins anywhere but at the first row",
+            "this aggregate over a window frame that does not start at the first row",
         );
     }
     datafusion_messages::unsupported(message)
 }
 
-/// An error of another library that DataFusion has passed on. Those of regular expressions are the user's.
+/// Converts an error that DataFusion passed on from another library. Errors in regular expressions are reported as user
+/// errors.
 fn external(error: &(dyn std::error::Error + Send + Sync)) -> Error {
     match datafusion_messages::reworded(&error.to_string()) {
         Some(message) => Error::Execution { message },
@@ -157,9 +159,7 @@ fn external(error: &(dyn std::error::Error + Send + Sync)) -> Error {
 }
 
 fn unsupported_subquery() -> Error {
-    Error::unsupported(
-        "a subquery in this place, or one that compares columns from outside of it like this,",
-    )
+    Error::unsupported("a subquery in this position, or with this kind of correlated condition,")
 }
 
 fn memory(state: &SessionState) -> Error {

@@ -2,13 +2,13 @@
 
 use kalam_model::name::IDENTIFIER_BYTES_MAX;
 
-/// The candidate that a typing mistake may have meant: at most a third of its letters differ.
+/// Returns the candidate that `wanted` is most likely a misspelling of. At most a third of the letters may differ.
 pub(crate) fn nearest(wanted: &str, candidates: impl Iterator<Item = String>) -> Option<String> {
     if wanted.len() > IDENTIFIER_BYTES_MAX {
         return None;
     }
     let distance_max = (wanted.chars().count() / 3).min(4);
-    // A shared namespace does not make two names similar: `system.users` is no misspelling of `system.queries`.
+    // A shared namespace does not make two names similar: `system.users` is not a misspelling of `system.queries`.
     let distance_max_to =
         |candidate: &str| match (wanted.split_once('.'), candidate.split_once('.')) {
             (Some((namespace, name)), Some((other, _))) if namespace == other => {
@@ -23,7 +23,7 @@ pub(crate) fn nearest(wanted: &str, candidates: impl Iterator<Item = String>) ->
         .map(|(_, candidate)| candidate)
 }
 
-/// Levenshtein distance.
+/// Returns the Levenshtein distance between two strings.
 fn distance(a: &str, b: &str) -> usize {
     let b = b.chars().collect::<Vec<_>>();
     let mut row = (0..=b.len()).collect::<Vec<_>>();

@@ -1,4 +1,4 @@
-//! Names to tables, with the rights of the caller. What is missing and what is hidden give the same answer.
+//! Looks up tables by name with the caller's permissions. A missing table and a hidden table produce the same error.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::visibility;
 use crate::error::Error;
 use crate::system;
 
-/// The name in full. A malformed part names nothing, so it is `None`.
+/// Returns the fully qualified name, or `None` if a part of the name is malformed.
 pub(crate) fn table_id(namespace: &Namespace, reference: &TableRef) -> Option<TableId> {
     let namespace = match &reference.namespace {
         Some(name) => Namespace::new(name).ok()?,
@@ -20,7 +20,7 @@ pub(crate) fn table_id(namespace: &Namespace, reference: &TableRef) -> Option<Ta
     TableId::new(namespace, &reference.name).ok()
 }
 
-/// The name in full of something that will be made in a namespace that exists.
+/// Returns the fully qualified name for an object that is about to be created. Fails if its namespace does not exist.
 pub(crate) fn new_table_id(
     catalog: &Catalog,
     namespace: &Namespace,
@@ -39,7 +39,7 @@ pub(crate) fn new_table_id(
     Ok(TableId::new(namespace, &reference.name)?)
 }
 
-/// TABLE_NOT_FOUND for a name as written.
+/// Returns the `TABLE_NOT_FOUND` error for a name as the statement wrote it.
 pub(crate) fn not_found(
     catalog: &Catalog,
     caller: &Caller,
@@ -50,7 +50,7 @@ pub(crate) fn not_found(
     visibility::table_not_found(catalog, caller, namespace, &reference.name)
 }
 
-/// A table that the caller may know of.
+/// Returns the table if it is visible to the caller.
 pub(crate) fn visible_table(
     catalog: &Catalog,
     caller: &Caller,
@@ -64,7 +64,7 @@ pub(crate) fn visible_table(
         .ok_or_else(|| not_found(catalog, caller, namespace, reference))
 }
 
-/// A table with the slice of it that the caller reads; `None` if it is missing or hidden.
+/// Returns the table and the scope that the caller reads in it, or `None` if the table is missing or hidden.
 pub(crate) fn readable<'a>(
     catalog: &'a Catalog,
     caller: &Caller,
@@ -74,7 +74,7 @@ pub(crate) fn readable<'a>(
     Some((table, caller.may_read(&table.def).ok()?))
 }
 
-/// The slice of `table` that the caller writes.
+/// Returns the scope that the caller writes in `table`. Fails if the caller may not write to it.
 pub(crate) fn write_scope(
     catalog: &Catalog,
     caller: &Caller,
@@ -91,8 +91,8 @@ pub(crate) fn write_scope(
     })
 }
 
-/// The error for a name of INSERT, UPDATE or DELETE that is no table. A view or table of the server says so to those
-/// who may see it.
+/// Returns the error for an INSERT, UPDATE or DELETE whose target is not a table. The error reveals a view or a system
+/// table only to callers who may see it.
 pub(crate) fn no_table_to_write(
     catalog: &Catalog,
     caller: &Caller,

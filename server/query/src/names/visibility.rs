@@ -1,4 +1,4 @@
-//! Which names a caller may know, and the one answer for all others (I8).
+//! Decides which tables and views a caller may see. All other names produce the same error (I8).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -12,13 +12,15 @@ use crate::error::Error;
 use crate::error::name_suggestions::nearest;
 use crate::system;
 
-/// Views on views on views: deeper ones count as missing, which also ends those that name themselves.
+/// The maximum nesting depth of views. A deeper view is treated as missing, which also stops recursion in a view that
+/// reads itself.
 pub(crate) const VIEW_DEPTH_MAX: usize = 16;
 
-/// Names that may be suggested are compared one by one: a larger catalog gives no hint.
+/// The maximum number of names that are compared to find a suggestion. Any further names in the catalog are never
+/// suggested.
 const SUGGESTIONS_COMPARED_MAX: usize = 10_000;
 
-/// TABLE_NOT_FOUND for a table that is missing or hidden: the answer does not tell which.
+/// Returns `TABLE_NOT_FOUND` for a missing or hidden table, without revealing which of the two applies.
 pub(crate) fn table_not_found(
     catalog: &Catalog,
     caller: &Caller,
@@ -37,7 +39,7 @@ pub(crate) fn table_not_found(
     let own = tables.chain(views).map(ToString::to_string);
     let servers =
         system::visible_names(caller).map(|(namespace, name)| format!("{namespace}.{name}"));
-    // What the caller sees under this very name is nothing that the statement can use.
+    // The caller may see an object with exactly this name that the statement cannot use. Suggesting it would not help.
     let suggestion = nearest(&wanted, own.chain(servers).take(SUGGESTIONS_COMPARED_MAX))
         .filter(|found| *found != wanted);
     Error::TableNotFound {
@@ -46,7 +48,7 @@ pub(crate) fn table_not_found(
     }
 }
 
-/// Whether the caller may read everything that the view reads.
+/// Returns whether the caller may read everything that the view reads.
 pub(crate) fn sees_view(catalog: &Catalog, caller: &Caller, view: &ViewDef) -> bool {
     let Ok(query) = kalam_sql::parse_query(&view.query) else {
         return false;
@@ -56,13 +58,15 @@ pub(crate) fn sees_view(catalog: &Catalog, caller: &Caller, view: &ViewDef) -> b
         None if system::is_server_name(id.namespace.as_str(), &id.name) => {
             system::sees(caller, id.namespace.as_str(), &id.name)
         }
-        // A view, whose tables are here too; a CTE of a query; or a table that was dropped, which the query itself says.
+        // The name is a nested view (whose tables are also in this set), a CTE, or a dropped table, which planning
+        // reports.
         None => true,
     };
     sources(catalog, &query, &view.id.namespace).is_some_and(|read| read.iter().all(sees))
 }
 
-/// All that a query reads, also through views. `None` if views nest too deep or cannot be read.
+/// Returns all relations that a query reads, directly or through views. Returns `None` if views are nested too deeply
+/// or cannot be parsed.
 pub(crate) fn sources(
     catalog: &Catalog,
     query: &ast::Query,
@@ -70,7 +74,7 @@ pub(crate) fn sources(
 ) -> Option<BTreeSet<TableId>> {
     let mut all = BTreeSet::new();
     let mut level = named_relations(query, namespace);
-    // Level by level, so that a view that many others read is looked at once in each.
+    // Search breadth-first, so that a view that many other views read is visited only once per level.
     for _ in 0..VIEW_DEPTH_MAX {
         let mut next = BTreeSet::new();
         for view in level.iter().filter_map(|id| catalog.view(id)) {
@@ -86,7 +90,7 @@ pub(crate) fn sources(
     None
 }
 
-/// The tables and views that a query names itself.
+/// Returns the tables and views that a query names directly.
 pub(crate) fn named_relations(query: &ast::Query, namespace: &Namespace) -> BTreeSet<TableId> {
     let names = relations(query);
     names
@@ -95,7 +99,7 @@ pub(crate) fn named_relations(query: &ast::Query, namespace: &Namespace) -> BTre
         .collect()
 }
 
-/// Every name after FROM, at any depth, also inside expressions.
+/// Returns every relation name in a FROM clause at any depth, including subqueries in expressions.
 pub(crate) fn relations(query: &impl ast::Visit) -> Vec<ast::ObjectName> {
     struct Relations(Vec<ast::ObjectName>);
     impl Visitor for Relations {
@@ -110,7 +114,7 @@ pub(crate) fn relations(query: &impl ast::Visit) -> Vec<ast::ObjectName> {
     relations.0
 }
 
-/// The table that a name means, if it can mean one.
+/// Resolves a relation name to a table id, or returns `None` if it is not a valid table name.
 pub(crate) fn relation_id(name: &ast::ObjectName, namespace: &Namespace) -> Option<TableId> {
     let parts = name
         .0

@@ -1,4 +1,4 @@
-//! Values to Arrow and back, for results and literals.
+//! Converts between KalamDB values and Arrow, for results and literals.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use kalam_store::arrow_values::cell_reader;
 use super::json_encoding::{self, KEY_KEY};
 use crate::error::Error;
 
-/// The rows of `batch` as values of the types that `fields` name.
+/// Converts `batch` to rows of values with the types in `fields`.
 pub(crate) fn rows_of(fields: &[Field], batch: &RecordBatch) -> Result<Vec<Vec<Value>>, Error> {
     let mut rows = vec![Vec::with_capacity(fields.len()); batch.num_rows()];
     for (field, column) in fields.iter().zip(batch.columns()) {
@@ -28,7 +28,7 @@ pub(crate) fn rows_of(fields: &[Field], batch: &RecordBatch) -> Result<Vec<Vec<V
     Ok(rows)
 }
 
-/// Memory that a row of values takes.
+/// Returns the memory used by a row of values.
 pub(crate) fn row_bytes(row: &[Value]) -> usize {
     let cells = row
         .iter()
@@ -36,7 +36,7 @@ pub(crate) fn row_bytes(row: &[Value]) -> usize {
     size_of::<Vec<Value>>() + cells.sum::<usize>()
 }
 
-/// Reads one cell of a column.
+/// A function that reads the value at a row index from one column.
 type CellReader = Box<dyn Fn(usize) -> Result<Value, Error>>;
 
 fn reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, Error> {
@@ -71,13 +71,13 @@ fn is_text(arrow: &ArrowType) -> bool {
     }
 }
 
-/// Lists, structs, maps and intervals: their form on the wire.
+/// Returns a reader for lists, structs, maps and intervals, which produces their wire format.
 fn encoded_reader(data_type: DataType, column: &ArrayRef) -> Result<CellReader, Error> {
     let write = json_encoding::writer(column)?;
     Ok(Box::new(move |row| {
         let mut cell = Vec::new();
         write(row, &mut cell);
-        let json = String::from_utf8(cell).expect("cells are UTF-8");
+        let json = String::from_utf8(cell).expect("encoded values are UTF-8");
         if data_type == DataType::Json {
             return Ok(Value::Json(json));
         }
@@ -94,7 +94,8 @@ fn typed_reader(data_type: DataType, column: &ArrayRef) -> CellReader {
     })
 }
 
-/// `value`, which the planner computed, as it stands in `column`. What the planner takes for JSON may be any text.
+/// Converts a value that the planner computed to the type of `column`. JSON is validated, because the planner treats
+/// any string as JSON.
 pub(crate) fn coerce_computed(value: Value, column: &ColumnDef) -> Result<Value, kalam_sql::Error> {
     match value {
         Value::Json(text) if column.data_type == DataType::Json => {
@@ -104,7 +105,7 @@ pub(crate) fn coerce_computed(value: Value, column: &ColumnDef) -> Result<Value,
     }
 }
 
-/// An Arrow field for a column of a result.
+/// Returns the Arrow field for a result column.
 pub(crate) fn arrow_field(field: &Field) -> ArrowField {
     let nullable = !field.flags.contains(&FieldFlag::NotNull);
     let mut arrow = typed_field(&field.name, field.data_type, nullable);
@@ -116,7 +117,7 @@ pub(crate) fn arrow_field(field: &Field) -> ArrowField {
     arrow
 }
 
-/// Rows of values as one batch, for answers in Arrow of statements that were not planned.
+/// Builds a batch from rows of values, for Arrow results of statements that bypass the planner.
 pub(crate) fn batch_of(
     fields: &[Field],
     rows: &[Vec<Value>],
@@ -143,7 +144,8 @@ pub(crate) fn batch_of(
     Ok((schema, batch))
 }
 
-/// The type of a parameter or literal that the planner inferred, if KalamDB has it.
+/// Returns the KalamDB type that exactly matches a type that the planner inferred for a parameter or literal, if there
+/// is one.
 pub(crate) fn own_type(field: &ArrowField) -> Option<DataType> {
     match field.data_type() {
         ArrowType::Null => None,
@@ -155,7 +157,7 @@ pub(crate) fn own_type(field: &ArrowField) -> Option<DataType> {
     }
 }
 
-/// DataFusion's literal as a value of `data_type`; `None` if it is NULL or of another type.
+/// Converts a DataFusion literal to a value of `data_type`. Returns `None` if the literal is NULL or has another type.
 pub(crate) fn value_of(scalar: &ScalarValue, data_type: DataType) -> Option<Value> {
     if scalar.is_null() || scalar.data_type() != arrow_type(data_type) {
         return None;

@@ -1,7 +1,7 @@
-//! Arrow batches to the cells of the wire, and the columns that describe them.
+//! Encodes Arrow batches in the JSON wire format, and describes their columns.
 //!
-//! Each column is looked at once per batch and becomes a writer; the rows are then written straight into the answer.
-//! The forms of the cells are those of `kalam_link_core::cell`.
+//! Each column's type is inspected once per batch to select a writer. The rows are then written directly into the
+//! response buffer. Values use the formats defined in `kalam_link_core::cell`.
 
 use arrow::array::{Array, ArrayRef, AsArray as _, RecordBatch};
 use arrow::datatypes::{
@@ -17,20 +17,20 @@ use crate::limits::Room;
 
 pub(crate) use kalam_store::arrow_types::TYPE_METADATA as TYPE_KEY;
 
-/// Metadata of an Arrow field: present if the column belongs to the primary key.
+/// The Arrow field metadata key that marks a primary key column.
 pub(crate) const KEY_KEY: &str = "kalam:pk";
 
-/// Bytes of a batch that is written or copied at once, and so of any row.
+/// The maximum size of a batch that is encoded or copied in one piece, and therefore also of a single row.
 const PART_BYTES_MAX: usize = 64 << 20;
 
-/// The same as text, which is longer than what it stands for: up to four times for BYTES.
+/// The maximum size of such a batch as NDJSON. Encoding expands the data, by up to four times for BYTES.
 const LINES_BYTES_MAX: usize = 4 * PART_BYTES_MAX;
 
-/// Writes one cell.
+/// A function that appends the JSON for the value at a row index.
 type Writer = Box<dyn Fn(usize, &mut Vec<u8>)>;
 
-/// Appends the rows of `batch` as JSON arrays with commas between them, and one before them unless `out` is empty. Stops
-/// at the cell with which `out` is larger than `room`.
+/// Appends the rows of `batch` as comma-separated JSON arrays, with a leading comma unless `out` is empty. Fails at the
+/// first value that makes `out` exceed the budget.
 pub(crate) fn json_rows(
     batch: &RecordBatch,
     encoding: BytesEncoding,
@@ -47,7 +47,7 @@ pub(crate) fn json_rows(
     Ok(())
 }
 
-/// Appends the rows of `batch` as JSON arrays, one a line.
+/// Appends the rows of `batch` as JSON arrays, one per line.
 pub fn ndjson_rows(
     batch: &RecordBatch,
     encoding: BytesEncoding,
@@ -73,7 +73,8 @@ fn require(fits: bool) -> Result<(), Error> {
     }
 }
 
-/// The batch in parts that can be written or copied: columns may share memory, which then counts for each of them.
+/// Splits a batch into parts that are small enough to encode or copy. Memory that several columns share counts once for
+/// each column.
 pub(crate) fn parts(batch: RecordBatch) -> Result<Vec<RecordBatch>, Error> {
     let bytes: usize = batch.columns().iter().map(written_bytes).sum();
     if bytes <= PART_BYTES_MAX {
@@ -94,7 +95,7 @@ fn written_bytes(array: &ArrayRef) -> usize {
         return written_bytes(&list.values().slice(items.start, items.len()));
     }
     match array.data_type() {
-        // All of their texts are written, however few rows there are.
+        // All data buffers of a view array are written, however few rows it has.
         ArrowType::Utf8View | ArrowType::BinaryView => array.get_buffer_memory_size(),
         _ => {
             let sliced = array.to_data().get_slice_memory_size();
@@ -103,7 +104,7 @@ fn written_bytes(array: &ArrayRef) -> usize {
     }
 }
 
-/// Like [`json_rows`], for rows that never were in Arrow.
+/// Appends rows of values in the same format as [`json_rows`].
 pub(crate) fn json_value_rows(rows: &[Vec<Value>], out: &mut Vec<u8>) {
     for row in rows {
         if !out.is_empty() {
@@ -120,20 +121,20 @@ pub(crate) fn json_value_rows(rows: &[Vec<Value>], out: &mut Vec<u8>) {
     }
 }
 
-/// Puts brackets around what [`json_rows`] or [`json_value_rows`] wrote.
+/// Wraps the output of [`json_rows`] or [`json_value_rows`] in a JSON array.
 pub(crate) fn raw_rows(rows: Vec<u8>) -> Box<RawValue> {
     let mut text = Vec::with_capacity(rows.len() + 2);
     text.push(b'[');
     text.extend_from_slice(&rows);
     text.push(b']');
-    let text = String::from_utf8(text).expect("cells are UTF-8");
-    // SAFETY: the text is what the writers of this crate made: one JSON array without a space before or behind. Builds
-    // with debug assertions, those of the tests among them, read it to see that. Reading it again would cost as much as
+    let text = String::from_utf8(text).expect("encoded values are UTF-8");
+    // SAFETY: this crate's writers produced the text, which is one JSON array without leading or trailing whitespace.
+    // Builds with debug assertions, including test builds, verify that. Validating it here would cost as much as
     // writing it did.
     unsafe { RawValue::from_string_unchecked(text) }
 }
 
-/// The columns of a result as the wire describes them.
+/// Returns the wire description of a result's columns.
 pub(crate) fn fields_of(schema: &Schema) -> Vec<Field> {
     let describe = |(index, field): (usize, &types::FieldRef)| {
         let mut flags = Vec::new();
@@ -160,7 +161,7 @@ fn writers(batch: &RecordBatch, encoding: BytesEncoding) -> Result<Vec<Writer>, 
         .collect()
 }
 
-/// `check` is asked after each cell whether `out` may have that many bytes.
+/// Writes one row. After each value, `check` receives the length of `out` and may reject it.
 fn write_row(
     writers: &[Writer],
     row: usize,
@@ -179,12 +180,13 @@ fn write_row(
     Ok(())
 }
 
-/// A writer for values inside JSON, where bytes are always arrays: no schema would identify a string as base64.
+/// Returns a writer for values nested in JSON. Bytes are always arrays there, because no schema would identify a string
+/// as base64.
 pub(crate) fn writer(array: &ArrayRef) -> Result<Writer, Error> {
     column_writer(array, BytesEncoding::Array)
 }
 
-/// A writer for the cells of `array`, NULL included.
+/// Returns a writer for the values of `array`, including NULLs.
 fn column_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Error> {
     if let ArrowType::Dictionary(_, values) = array.data_type() {
         let plain = arrow::compute::cast(array, values).map_err(Error::foreign)?;
@@ -207,7 +209,7 @@ fn column_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Er
     })
 }
 
-/// A writer for the cells of `array` that are not NULL.
+/// Returns a writer for the non-NULL values of `array`.
 fn value_writer(array: &ArrayRef, encoding: BytesEncoding) -> Result<Writer, Error> {
     Ok(match array.data_type() {
         ArrowType::Null => Box::new(|_, out| out.extend_from_slice(b"null")),
@@ -332,7 +334,7 @@ fn bytes_writer(array: &ArrayRef, encoding: BytesEncoding) -> Writer {
     }
 }
 
-/// Days for dates, microseconds for everything else.
+/// Returns a writer that encodes dates as days, and all other time types as microseconds.
 fn time_writer(array: &ArrayRef) -> Writer {
     match array.data_type() {
         ArrowType::Date32 => plain::<types::Date32Type>(array),
@@ -366,7 +368,7 @@ fn scaled<T: ArrowPrimitiveType<Native: Into<i64>>>(
     let array = array.as_primitive::<T>().clone();
     Box::new(move |row, out| {
         let number: i64 = array.value(row).into();
-        // 128 bits, so that seconds far in the future do not overflow as microseconds.
+        // Use 128 bits, so that converting seconds far in the future to microseconds cannot overflow.
         append_number(
             &(i128::from(number) * i128::from(factor)).div_euclid(i128::from(divisor)),
             out,
@@ -438,7 +440,7 @@ fn interval_writer(array: &ArrayRef) -> Writer {
     }
 }
 
-/// `P1Y2M3DT4H5M6.5S`; each part carries its own sign.
+/// Formats an ISO 8601 duration such as `P1Y2M3DT4H5M6.5S`. Each component has its own sign.
 fn iso_interval(months: i64, days: i64, nanos: i128) -> String {
     use std::fmt::Write as _;
     let mut text = String::from("P");
@@ -511,7 +513,7 @@ fn list_writer(array: &ArrayRef) -> Result<Writer, Error> {
 }
 
 fn index(offset: i64) -> usize {
-    usize::try_from(offset).expect("offsets of Arrow are never negative")
+    usize::try_from(offset).expect("Arrow offsets are never negative")
 }
 
 fn struct_writer(array: &ArrayRef) -> Result<Writer, Error> {
@@ -550,7 +552,7 @@ fn map_writer(array: &ArrayRef) -> Result<Writer, Error> {
             }
             let start = out.len();
             write_key(entry, out);
-            // Keys of a JSON object are strings, whatever their type here.
+            // JSON object keys must be strings, whatever the map's key type is.
             if out.get(start) != Some(&b'"') {
                 let key = String::from_utf8_lossy(&out[start..]).into_owned();
                 out.truncate(start);

@@ -1,4 +1,4 @@
-//! What a statement answers, in the form in which it leaves the server.
+//! The result of a statement, encoded as it is sent to the client.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,13 +12,15 @@ use super::json_encoding;
 use super::unsent_responses::{Unsent, UnsentAnswers};
 use crate::error::Error;
 
-/// One result.
+/// The result of one statement.
 pub(crate) type Answer = QueryResult<EncodedRows, EncodedColumns>;
 
-/// The columns of a result with their JSON. Those of a statement that is kept are made once and shared by its answers.
+/// The columns of a result, with their JSON encoding. A cached statement encodes its columns once, and all of its
+/// results share them.
 #[derive(Clone, Debug, Default)]
 pub struct EncodedColumns(Option<Arc<Described>>);
 
+/// The shared contents of [`EncodedColumns`].
 #[derive(Debug)]
 struct Described {
     fields: Vec<Field>,
@@ -49,7 +51,7 @@ impl AsRef<[Field]> for EncodedColumns {
     }
 }
 
-/// For JSON only: other formats take the fields.
+/// Serializes the cached JSON, so this only works with a JSON serializer. Other formats must serialize the fields.
 impl Serialize for EncodedColumns {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.0 {
@@ -59,7 +61,7 @@ impl Serialize for EncodedColumns {
     }
 }
 
-/// Rows in the form in which they leave the server, counted until they have.
+/// The JSON-encoded rows of a result. They count towards the limit on unsent responses until they are dropped.
 #[derive(Debug)]
 pub struct EncodedRows {
     json: Box<RawValue>,
@@ -72,7 +74,7 @@ impl EncodedRows {
         self.json.get()
     }
 
-    /// What counts the rows, for whoever sends them in another form.
+    /// Takes the memory reservation of the rows, for a caller that sends them in another format.
     pub fn take_unsent(&mut self) -> Option<Unsent> {
         self.unsent.take()
     }
@@ -96,7 +98,7 @@ impl Serialize for EncodedRows {
     }
 }
 
-/// Counts the answer to a read until it is sent, or refuses it if too much waits already.
+/// Reserves memory for the result of a read until it is sent. Fails if too many response bytes are already waiting.
 pub(crate) fn admitted(mut answer: Answer, unsent: &UnsentAnswers) -> Result<Answer, Error> {
     if let Some(rows) = &mut answer.rows {
         rows.unsent = unsent.admit(rows.get().len())?;
@@ -104,7 +106,7 @@ pub(crate) fn admitted(mut answer: Answer, unsent: &UnsentAnswers) -> Result<Ans
     Ok(answer)
 }
 
-/// Counts an answer that is not counted yet.
+/// Reserves memory for a result that has no reservation yet, even if that exceeds the limit.
 pub(crate) fn count(answer: &mut Answer, unsent: &UnsentAnswers) {
     if let Some(rows) = &mut answer.rows
         && rows.unsent.is_none()
@@ -113,7 +115,7 @@ pub(crate) fn count(answer: &mut Answer, unsent: &UnsentAnswers) {
     }
 }
 
-/// An answer that is only a sentence.
+/// Returns a result that has a message and no rows.
 pub(crate) fn message(as_user: &UserId, text: impl Into<String>) -> Answer {
     QueryResult {
         schema: EncodedColumns::default(),
@@ -125,7 +127,7 @@ pub(crate) fn message(as_user: &UserId, text: impl Into<String>) -> Answer {
     }
 }
 
-/// An answer of rows. `encoded` holds them as JSON arrays with commas between.
+/// Returns a result with rows. `encoded` contains them as comma-separated JSON arrays.
 pub(crate) fn encoded_rows(
     as_user: &UserId,
     columns: impl Into<EncodedColumns>,
@@ -143,14 +145,14 @@ pub(crate) fn encoded_rows(
     }
 }
 
-/// An answer of rows of values.
+/// Encodes rows of values as a result.
 pub(crate) fn rows(as_user: &UserId, fields: Vec<Field>, rows: &[Vec<Value>]) -> Answer {
     let mut encoded = Vec::new();
     json_encoding::json_value_rows(rows, &mut encoded);
     encoded_rows(as_user, fields, encoded, rows.len() as u64)
 }
 
-/// Names and types of the columns of SHOW and DESCRIBE.
+/// Builds result columns from names and types, for statements such as SHOW and DESCRIBE.
 pub(crate) fn fields(columns: &[(&str, DataType)]) -> Vec<Field> {
     columns
         .iter()

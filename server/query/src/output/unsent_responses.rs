@@ -1,26 +1,28 @@
-//! Memory of answers, from when they are made until their clients have taken them.
+//! Limits the memory of responses that clients have not read yet.
 //!
-//! A query gives its memory back when it ends. Its answer stays for as long as the client takes to read it, which may be
-//! for ever; so answers have a budget of their own, and whoever reads slowly keeps nobody from running queries.
+//! A query releases its memory when it finishes, but its response stays in memory until the client has read it, which
+//! may never happen. Responses therefore have a separate budget, so that a slow reader cannot prevent others from
+//! running queries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::Error;
 
-/// Answers up to this size are not counted: as many as a client can have at once are no more than its connection.
+/// The largest response that is not counted. Such responses use no more memory than the client's connection itself.
 const UNCOUNTED_BYTES_MAX: u64 = 1 << 10;
 
-/// Answers from this size on leave a quarter of the memory to smaller ones.
+/// The size from which a response may only use three quarters of the budget. The rest is reserved for smaller
+/// responses.
 const LARGE_BYTES: u64 = 64 << 10;
 
-/// The budget.
+/// The server-wide memory budget for unsent responses.
 pub(crate) struct UnsentAnswers {
     bytes: Arc<AtomicU64>,
     bytes_max: u64,
 }
 
-/// What one answer has of the budget, until it is dropped.
+/// One response's share of the budget, which is released on drop.
 #[derive(Debug)]
 pub struct Unsent {
     all: Arc<AtomicU64>,
@@ -41,8 +43,8 @@ impl UnsentAnswers {
         }
     }
 
-    /// Counts an answer if there is room for it; `None` if it is too small to count. Where nothing else waits there is
-    /// room for any.
+    /// Reserves memory for a response, or fails if the budget is exhausted. Returns `None` if the response is too small
+    /// to count. A response of any size is accepted while no other response is waiting.
     pub fn admit(&self, bytes: usize) -> Result<Option<Unsent>, Error> {
         let bytes = bytes as u64;
         if bytes <= UNCOUNTED_BYTES_MAX {
@@ -65,7 +67,7 @@ impl UnsentAnswers {
         Ok(Some(self.unsent(bytes)))
     }
 
-    /// Counts an answer whether there is room or not: what it tells has been done.
+    /// Reserves memory even if the budget is exhausted, for a response that reports work that is already done.
     pub fn count(&self, bytes: usize) -> Option<Unsent> {
         let bytes = bytes as u64;
         (bytes > UNCOUNTED_BYTES_MAX).then(|| {
@@ -90,7 +92,10 @@ mod tests {
     fn answers_are_counted_until_they_are_dropped() {
         let answers = UnsentAnswers::new(1 << 20);
         let large = answers.admit(700 << 10).unwrap();
-        assert!(answers.admit(100 << 10).is_err(), "large ones leave room");
+        assert!(
+            answers.admit(100 << 10).is_err(),
+            "part of the budget is reserved for small responses"
+        );
         let small = answers.admit(50 << 10).unwrap();
         assert!(small.is_some());
         let done = answers.count(400 << 10);

@@ -1,7 +1,7 @@
-//! DataFusion's session, threads and memory, and what is fixed for one statement.
+//! Sets up DataFusion's session, threads and memory pool, and derives a session for each statement.
 //!
-//! Queries run on threads of their own, so that a heavy one does not hold up the server; nothing of this exists before
-//! the first query. Nothing is ever written to disk: a query that does not fit into memory fails.
+//! Queries run on dedicated threads, so that an expensive query does not block the server. All of this is created by
+//! the first query. Queries never spill to disk: a query that does not fit in memory fails.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -31,30 +31,31 @@ use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::limits::Limits;
 
-/// Threads that run queries, beside those that plan them. A few more than cores, since an operator may be busy for a
-/// while before it gives way.
+/// The number of threads that execute queries, in addition to the planning threads. It is slightly above the number of
+/// cores, because an operator may run for a while before it yields.
 const QUERY_THREADS: usize = 4;
 
-/// Statements that are planned at the same time.
+/// The maximum number of statements that are planned concurrently.
 const PLANNING_THREADS_MAX: usize = 8;
 
-/// Plans are trees and are walked by recursion. Only what is used of a stack takes memory.
+/// The stack size of each thread. It is large because plans are traversed recursively. Only the used part of a stack
+/// takes memory.
 const STACK_BYTES: usize = 32 << 20;
 
-/// How long the end of the server waits for a thread that is still busy with a query.
+/// The time that shutdown waits for a thread that is still running a query.
 const STOP_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Partitions of one query. More would help one query at the cost of all others.
+/// The number of partitions per query. More partitions would speed up one query at the expense of all others.
 const PARTITIONS: usize = 2;
 
-/// Consumers of memory that the log names when memory runs out.
+/// The number of memory consumers that the log names when memory runs out.
 const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(3).expect("3 is not 0");
 
-/// DataFusion, started.
+/// A running DataFusion instance: its session template and its thread pool.
 pub(crate) struct QueryEngine {
-    /// Every statement works on a copy.
+    /// The session template, which each statement clones.
     state: SessionState,
-    /// `None` only while it is dropped.
+    /// The thread pool. `None` only during drop.
     runtime: Option<Runtime>,
 }
 
@@ -81,17 +82,17 @@ impl QueryEngine {
     pub fn handle(&self) -> Handle {
         self.runtime
             .as_ref()
-            .expect("the runtime is there until the engine is dropped")
+            .expect("the runtime exists until the engine is dropped")
             .handle()
             .clone()
     }
 
-    /// Memory for values that leave the planner.
+    /// Returns an empty memory reservation for values that leave the planner.
     pub fn reservation(&self) -> MemoryReservation {
         memory::reservation(&self.state.runtime_env().memory_pool)
     }
 
-    /// The session of one statement.
+    /// Creates the session for one statement.
     pub fn session(
         &self,
         permits: &Arc<Permits>,
@@ -116,16 +117,16 @@ impl QueryEngine {
 }
 
 impl Drop for QueryEngine {
-    /// Joins the threads. To detach them while they end can crash: glibc's `pthread_detach` reads from a stack that the thread may
-    /// have given back by then, and stacks as large as these are unmapped at once.
+    /// Joins the threads. Detaching a thread while it exits can crash: glibc's `pthread_detach` reads from a stack that
+    /// the thread may already have released, and stacks this large are unmapped immediately.
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else {
             return;
         };
-        // A runtime must not be waited for inside another one.
+        // Tokio does not allow blocking on a runtime from inside another runtime.
         let stopping = std::thread::spawn(move || runtime.shutdown_timeout(STOP_TIME_MAX));
         if stopping.join().is_err() {
-            tracing::error!("stopping the threads of queries panicked");
+            tracing::error!("stopping the query threads panicked");
         }
     }
 }
@@ -140,7 +141,8 @@ fn session(limits: &Limits) -> Result<SessionState, Error> {
     config.options_mut().sql_parser.map_string_types_to_utf8view = false;
     config.options_mut().sql_parser.support_varchar_with_length = true;
     config.options_mut().sql_parser.parse_float_as_decimal = true;
-    // It compares what two parts of the planner say, and the physical one takes any cast for one that may give NULL.
+    // This check compares the logical schema with the physical one. It would fail because the physical planner treats
+    // every cast as nullable.
     let execution = &mut config.options_mut().execution;
     execution.skip_physical_aggregate_schema_check = true;
     let pool_bytes = usize::try_from(limits.query_memory_bytes).unwrap_or(usize::MAX);

@@ -1,15 +1,15 @@
-//! Which filter may go where, with the reason.
+//! Decides which filters a table scan evaluates, and how they reduce the data that it reads.
 //!
-//! | Filter | Where | Why |
+//! | Filter | Use | Reason |
 //! |---|---|---|
-//! | any expression of columns, literals and functions that are not volatile | the scan, exact | the scan evaluates it with DataFusion's own code before it decodes the other columns, so the result is the same and LIMIT can follow |
-//! | comparison of `_seq` with a literal | also narrows the range that is read | rows are stored in `_seq` order |
-//! | comparisons of a column with literals, IN, IS NULL, the beginning of a pattern | also restrictions, by which the store chooses a key or an index | entries are stored in the order of their values; many rows are left to the scan |
-//! | comparisons of columns with literals, IN and IS NULL, joined by AND and OR | also rule out segments and pages | their bounds are known; not for FLOAT and DOUBLE, whose bounds leave NaN out |
-//! | volatile functions | above the scan | must be evaluated once per row that reaches them |
-//! | subqueries, outer references | above the scan | need a plan of their own |
+//! | Any expression of columns, literals and non-volatile functions | Evaluated exactly by the scan | The scan runs DataFusion's own code before it decodes the other columns. The result is the same, so LIMIT can be pushed down too. |
+//! | A comparison of `_seq` with a literal | Also narrows the range that is read | Rows are stored in `_seq` order. |
+//! | A comparison of a column with a literal, IN, IS NULL, or a LIKE prefix | Also becomes a restriction, from which the store chooses a key or an index | Entries are sorted by value. If many rows match, the store scans instead. |
+//! | Comparisons of columns with literals, IN and IS NULL, combined with AND and OR | Also prunes segments and pages | Their min/max statistics are known. FLOAT and DOUBLE are excluded, because their statistics omit NaN. |
+//! | A volatile function | Stays above the scan | It must be evaluated once for each row that reaches it. |
+//! | A subquery or an outer reference | Stays above the scan | It needs its own plan. |
 //!
-//! Narrowing never replaces the filter: each row that is read is still checked.
+//! Narrowing never replaces the filter: every row that is read is still checked.
 
 use datafusion::common::ScalarValue;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
@@ -22,7 +22,7 @@ use crate::output::arrow_conversion;
 
 pub(crate) use kalam_store::arrow_types::SEQ_COLUMN;
 
-/// Whether the scan may evaluate `filter`.
+/// Returns whether the scan can evaluate `filter`.
 pub(crate) fn placement(filter: &Expr) -> TableProviderFilterPushDown {
     let mut evaluable = !filter.is_volatile();
     let visited = filter.apply(|expr| {
@@ -48,7 +48,8 @@ pub(crate) fn placement(filter: &Expr) -> TableProviderFilterPushDown {
     }
 }
 
-/// Whether the filter only compares columns with literals, so that bounds of the columns can rule it out.
+/// Returns whether the filter only compares columns with literals, so that min/max statistics can be used to prune by
+/// it.
 pub(crate) fn is_for_bounds(filter: &Expr) -> bool {
     use Operator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
     let is_other = |expr: &Expr| {
@@ -69,7 +70,7 @@ pub(crate) fn is_for_bounds(filter: &Expr) -> bool {
     matches!(filter.exists(is_other), Ok(false))
 }
 
-/// What a filter says about single columns of the table.
+/// Returns the restrictions that a filter implies for individual columns of the table.
 pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> {
     let is = |input, value| restrict(input, table, |_| Some(Allowed::only(value)));
     match filter {
@@ -111,7 +112,8 @@ pub(crate) fn restrictions(filter: &Expr, table: &TableDef) -> Vec<Restriction> 
     }
 }
 
-/// Nothing unless `input` is a column, whose type `allowed` is told.
+/// Calls `allowed` with the column's type and returns the resulting restrictions. Returns none if `input` is not a
+/// column.
 fn restrict<A: IntoIterator<Item = Allowed>>(
     input: &Expr,
     table: &TableDef,
@@ -143,7 +145,7 @@ fn comparison(
     })
 }
 
-/// NULL equals nothing.
+/// Returns the values of an IN list. NULLs are skipped, because NULL equals nothing.
 fn one_of(list: &[Expr], data_type: DataType) -> Option<Allowed> {
     let values = list
         .iter()
@@ -154,14 +156,15 @@ fn one_of(list: &[Expr], data_type: DataType) -> Option<Allowed> {
         .map(Allowed::OneOf)
 }
 
-/// A literal that is a value of the type exactly. DataFusion compares a UUID as a text, so one in capitals is none.
+/// Returns the literal's value if it is exactly a value of `data_type`. An upper-case UUID is not, because DataFusion
+/// compares UUIDs as strings.
 fn literal(expr: &Expr, data_type: DataType) -> Option<Value> {
     let scalar = expr.as_literal()?;
     arrow_conversion::value_of(scalar, data_type)
         .filter(|value| scalar_of(value, data_type) == *scalar)
 }
 
-/// `column operator literal`, turned round if it was written the other way.
+/// Matches `column operator literal`, swapping the operands if the literal comes first.
 fn column_and_literal(comparison: &BinaryExpr) -> Option<(&str, Operator, &ScalarValue)> {
     match (&*comparison.left, &*comparison.right) {
         (Expr::Column(column), Expr::Literal(scalar, _)) => {

@@ -1,4 +1,4 @@
-//! What the names of a statement mean for its caller: the planner's only source of tables and functions.
+//! Resolves the names in a statement for its caller. This is the planner's only source of tables and functions.
 
 mod view_binding;
 
@@ -43,7 +43,7 @@ use crate::names::visibility::{self, VIEW_DEPTH_MAX};
 use crate::system;
 use crate::system::context::SystemContext;
 
-/// What one statement sees: fixed when it begins.
+/// The tables, views and functions that one statement can see. They are fixed when the statement starts.
 pub(crate) struct World<'a> {
     pub engine: &'a Arc<Engine>,
     pub facts: &'a ServerFacts,
@@ -54,13 +54,14 @@ pub(crate) struct World<'a> {
     pub catalog: Arc<Catalog>,
     pub plans: &'a PlanCache,
     functions: StatementFunctions,
-    /// Of the query that is being planned.
+    /// The tables and views used by the query that is being planned.
     sources: RefCell<Sources>,
-    /// Set while columns of views are looked up: a view of `information_schema` then needs no rows of it.
+    /// Whether only the columns of a view are being looked up. A view over `information_schema` then does not need that
+    /// table's rows.
     describing: Cell<bool>,
-    /// Names that were looked up for the statement, also those inside of views.
+    /// The number of relations resolved for the statement, including those inside views.
     relations: Cell<usize>,
-    /// Columns that were looked up: views on views would otherwise be planned twice at each level.
+    /// A cache of column names by relation. Without it, nested views would be planned twice at each level.
     columns: RefCell<BTreeMap<TableId, Vec<String>>>,
 }
 
@@ -92,8 +93,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Plans a query whose names without namespace mean `namespace`. Once its parameters are bound,
-    /// [`finish`](Self::finish) makes it ready to run.
+    /// Plans a query, using the plan cache. Unqualified names resolve in `namespace`. After the parameters are bound,
+    /// [`finish`](Self::finish) makes the plan ready to run.
     pub fn plan(&self, query: &ast::Query, namespace: &Namespace) -> Result<LogicalPlan, Error> {
         let key = (namespace.clone(), kalam_sql::canonical_query(query));
         if let Some(plan) = self.plans.get(&key, &self.catalog, self.caller) {
@@ -104,7 +105,7 @@ impl<'a> World<'a> {
         Ok(plan)
     }
 
-    /// The same for a query that has values of parameters in it, and so is not kept.
+    /// Plans a query without the plan cache, for example because parameter values were inlined into it.
     pub fn plan_once(
         &self,
         query: &ast::Query,
@@ -112,7 +113,7 @@ impl<'a> World<'a> {
     ) -> Result<LogicalPlan, Error> {
         self.relations.set(0);
         let plan = self.plan_within(query, namespace, None, VIEW_DEPTH_MAX)?;
-        // A query of WITH is planned once and stands in the plan as often as it is named.
+        // A CTE is planned once, but appears in the plan once per reference, so count the scans too.
         let mut scans = 0;
         plan.apply_with_subqueries(|node| {
             scans += usize::from(matches!(node, LogicalPlan::TableScan(_)));
@@ -132,7 +133,7 @@ impl<'a> World<'a> {
         Ok(plan)
     }
 
-    /// Binds user and time, and settles the types of a whole plan, with the views in it.
+    /// Binds `CURRENT_USER()` and `NOW()`, and resolves the types of the whole plan, including its views.
     pub fn finish(&self, plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan, Error> {
         self.functions
             .bind_plan(plan)
@@ -174,7 +175,7 @@ impl<'a> World<'a> {
             .map_err(|error| self.told(error))
     }
 
-    /// In the order in which the planner looks a function up.
+    /// Classifies a function name, in the same order in which DataFusion looks functions up.
     fn function_kind(&self, name: &str) -> FunctionKind {
         let scalar = self.functions.names().any(|own| own == name)
             || self.state.scalar_functions().contains_key(name)
@@ -189,12 +190,12 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The error as the caller is told it.
+    /// Converts a DataFusion planning error to the error that the caller receives.
     pub fn told(&self, error: DataFusionError) -> Error {
         told(error, self.state)
     }
 
-    /// The columns of a view.
+    /// Returns the columns of a view.
     pub fn view_schema(&self, view: &ViewDef) -> Result<SchemaRef, Error> {
         let plan = self.describe(|| self.view(view, VIEW_DEPTH_MAX))?;
         Ok(Arc::clone(
@@ -202,7 +203,8 @@ impl<'a> World<'a> {
         ))
     }
 
-    /// Does something that needs the columns of tables only, and does not count among what the statement reads.
+    /// Runs `lookup` in a mode that only needs the columns of tables. The tables that it resolves do not count towards
+    /// the statement's limit.
     fn describe<T>(&self, look: impl FnOnce() -> T) -> T {
         let was_describing = self.describing.replace(true);
         let relations = self.relations.replace(0);
@@ -243,10 +245,10 @@ impl<'a> World<'a> {
     }
 }
 
-/// Queries that stand in conditions and values of each other. The time to plan them doubles with each.
+/// The maximum nesting depth of subqueries in expressions. Planning time doubles with each level.
 const SUBQUERY_LEVELS_MAX: usize = 10;
 
-/// How deep queries stand in conditions and values of each other.
+/// Returns the nesting depth of subqueries in expressions.
 fn subquery_levels(plan: &LogicalPlan) -> datafusion::common::Result<usize> {
     let mut levels = 0;
     plan.apply(|node| {
@@ -261,7 +263,7 @@ fn subquery_levels(plan: &LogicalPlan) -> datafusion::common::Result<usize> {
 fn check_relations(relations: usize) -> Result<(), Error> {
     if relations > RELATIONS_MAX {
         return Err(kalam_sql::Error::TooMany {
-            what: "tables in one query, counting those of its views",
+            what: "tables in one query, including the tables of its views",
             max: RELATIONS_MAX,
         }
         .into());
@@ -273,7 +275,7 @@ fn renamed(plan: LogicalPlan, names: &[String]) -> Result<LogicalPlan> {
     let columns = plan.schema().columns();
     if columns.len() != names.len() {
         return Err(plan_datafusion_err!(
-            "the view names {} columns, its query has {}",
+            "the view names {} columns, but its query returns {}",
             names.len(),
             columns.len()
         ));
@@ -287,14 +289,14 @@ fn renamed(plan: LogicalPlan, names: &[String]) -> Result<LogicalPlan> {
         .build()
 }
 
-/// The names of one query; a view's query has its own.
+/// The name resolver for one query. The query of each view gets its own resolver.
 struct Names<'a> {
     world: &'a World<'a>,
     namespace: &'a Namespace,
     /// The view that the query defines, if any.
     view: Option<&'a ViewDef>,
     seq: SeqColumn,
-    /// Views that may still nest.
+    /// The number of view levels that may still be nested.
     depth: usize,
 }
 
@@ -348,7 +350,8 @@ impl Names<'_> {
         visibility::table_not_found(&self.world.catalog, self.world.caller, namespace, name)
     }
 
-    /// The table that a name means, if the caller may read it and it is none of the server's own.
+    /// Returns the stored table that `name` refers to, if the caller may read it. Returns `None` for views and system
+    /// tables.
     fn rows_of(&self, name: &ast::ObjectName) -> Option<&Arc<Table>> {
         let id = visibility::relation_id(name, self.namespace)?;
         let table = self.world.catalog.table(&id)?;

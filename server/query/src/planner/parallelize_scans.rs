@@ -1,9 +1,9 @@
-//! Scans whose rows DataFusion wants to have worked on by several threads are read by as many.
+//! Replaces a round-robin repartition above a table scan with a scan that has several partitions.
 //!
-//! It takes a scan for one source and deals out its batches in turn. So only what comes after the scan would run at the
-//! same time, and reading the rows is most of the work.
+//! DataFusion treats a scan as a single source and distributes its batches round-robin. Only the operators above the
+//! scan would then run in parallel, although reading the rows is most of the work.
 //!
-//! A query that only filters and projects one scan keeps a single thread, so that its rows come in the order of `_seq`.
+//! A query that only filters and projects one scan stays single-threaded, so that it returns rows in `_seq` order.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use datafusion::physical_plan::{ExecutionPlan, Partitioning};
 
 use super::table_scan::TableScan;
 
-/// The rule that puts partitioned scans in the place of dealt out ones.
+/// The optimizer rule that replaces a round-robin repartition of a scan with a partitioned scan.
 #[derive(Debug)]
 pub(crate) struct ParallelScans;
 
@@ -53,7 +53,7 @@ impl PhysicalOptimizerRule for ParallelScans {
     }
 }
 
-/// Whether only its threads would change the order in which the rows of one scan leave the plan.
+/// Returns whether the plan preserves the row order of a single scan, apart from any repartitioning.
 fn passes_scan_on(plan: &Arc<dyn ExecutionPlan>) -> bool {
     let [input] = plan.children()[..] else {
         return plan.is::<TableScan>();
@@ -68,7 +68,7 @@ fn passes_scan_on(plan: &Arc<dyn ExecutionPlan>) -> bool {
     passes && passes_scan_on(input)
 }
 
-/// The node if it deals out batches, and to how many partitions.
+/// Returns the node and its partition count if it is a round-robin repartition.
 fn dealing(node: &Arc<dyn ExecutionPlan>) -> Option<(&RepartitionExec, usize)> {
     let dealing = node.downcast_ref::<RepartitionExec>()?;
     match dealing.partitioning() {
@@ -77,12 +77,12 @@ fn dealing(node: &Arc<dyn ExecutionPlan>) -> Option<(&RepartitionExec, usize)> {
     }
 }
 
-/// What takes the place of `node` if it deals out the batches of a scan.
+/// Returns the partitioned scan that replaces `node`, if `node` is a round-robin repartition of a scan.
 fn partitioned(node: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let Some((dealing, count)) = dealing(node) else {
         return Ok(None);
     };
-    // DataFusion makes sources give way now and then.
+    // DataFusion wraps sources in a `CooperativeExec`, which makes them yield periodically.
     let source = match dealing.input().downcast_ref::<CooperativeExec>() {
         Some(cooperative) => cooperative.input(),
         None => dealing.input(),

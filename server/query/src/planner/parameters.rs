@@ -1,4 +1,5 @@
-//! `$1`, `$2`, … of queries: JSON values become literals of the types that the query wants.
+//! Binds the parameters of a query (`$1`, `$2`, …), converting each JSON value to a literal of the type that the query
+//! expects.
 
 mod time_inference;
 
@@ -21,8 +22,8 @@ use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::output::arrow_conversion;
 
-/// Plans a query with its parameters. The types come from what each parameter is compared with; where nothing tells,
-/// the JSON value does.
+/// Plans a query and binds its parameters. A parameter takes the type of the expression that it is compared with. If no
+/// type can be inferred, the JSON value determines it.
 pub(crate) fn plan(
     world: &World<'_>,
     query: &ast::Query,
@@ -45,7 +46,7 @@ pub(crate) fn plan(
     }
 }
 
-/// Puts the values into `open`, the plan of `query`.
+/// Binds the parameter values into `unbound`, which is the plan of `query`.
 fn bind(
     world: &World<'_>,
     open: LogicalPlan,
@@ -57,7 +58,7 @@ fn bind(
             let given = (0..context.params.len()).collect::<Vec<_>>();
             (open, Cow::Borrowed(query), given, inferred)
         }
-        // One parameter stands beside columns of several types.
+        // One parameter is used with columns of different types, so give each use its own parameter.
         Err(_) => {
             let (query, given) = apart(query);
             let open = world.plan_once(&query, &context.namespace)?;
@@ -97,7 +98,7 @@ fn bind(
     own_literals(bound).map_err(|error| world.told(error))
 }
 
-/// Bytes of all literals that the parameters become: one for each place where they are named.
+/// Returns the total size of the literals that the parameters become, counting each use separately.
 fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
     struct Uses {
         sizes: HashMap<String, usize>,
@@ -127,7 +128,8 @@ fn literal_bytes(query: &ast::Query, params: &[Json]) -> usize {
     uses.bytes
 }
 
-/// The query with a parameter of its own in each place, and which of those given each is, from 0.
+/// Gives each use of a parameter its own number. Returns the new query, and the 0-based index of the original parameter
+/// for each use.
 fn apart(query: &ast::Query) -> (ast::Query, Vec<usize>) {
     struct Places(Vec<usize>);
     impl VisitorMut for Places {
@@ -149,7 +151,7 @@ fn apart(query: &ast::Query) -> (ast::Query, Vec<usize>) {
     (query, places.0)
 }
 
-/// The parameters that are patterns: those are text, also where a UUID or JSON is searched.
+/// Returns the parameters that are LIKE patterns. They are always strings, even when matched against a UUID or JSON.
 fn patterns(query: &ast::Query) -> HashSet<String> {
     parameters_among(query, |expr| match expr {
         Expr::Like { pattern, .. } | Expr::ILike { pattern, .. } => vec![pattern],
@@ -157,7 +159,7 @@ fn patterns(query: &ast::Query) -> HashSet<String> {
     })
 }
 
-/// The parameters that are vectors.
+/// Returns the parameters that are vectors.
 fn vectors(query: &ast::Query) -> HashSet<String> {
     parameters_among(query, |expr| match expr {
         Expr::Cast {
@@ -181,7 +183,7 @@ fn vectors(query: &ast::Query) -> HashSet<String> {
     })
 }
 
-/// As long as the array is, or the text of one.
+/// Returns the EMBEDDING type whose dimension is the length of the array, which may also be written as a string.
 fn vector_type(json: &Json) -> Option<DataType> {
     let length = match json {
         Json::Null => return None,
@@ -191,7 +193,7 @@ fn vector_type(json: &Json) -> Option<DataType> {
     u32::try_from(length).ok().map(DataType::Embedding)
 }
 
-/// The parameters that get a type from what they are compared with.
+/// Returns the parameters whose type is inferred from a comparison.
 fn compared(query: &ast::Query) -> HashSet<String> {
     use ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
     parameters_among(query, |expr| match expr {
@@ -206,7 +208,7 @@ fn compared(query: &ast::Query) -> HashSet<String> {
     })
 }
 
-/// The names of the parameters that are `operands` of any expression.
+/// Returns the names of the parameters that `operands` selects from any expression in the query.
 fn parameters_among(query: &ast::Query, operands: fn(&Expr) -> Vec<&Expr>) -> HashSet<String> {
     let mut names = HashSet::new();
     let _ = ast::visit_expressions(query, |expr| {
@@ -222,8 +224,9 @@ fn parameters_among(query: &ast::Query, operands: fn(&Expr) -> Vec<&Expr>) -> Ha
     names
 }
 
-/// A parameter beside an expression whose type is not final: the digits of `0.5` say nothing about it, and a date plus an
-/// interval is going to be a TIMESTAMP.
+/// Converts a parameter whose type was inferred from a computed expression, because that type is not final. For
+/// example, the precision of `0.5` must not constrain the parameter, and a date plus an interval will become a
+/// TIMESTAMP.
 fn beside_computed(json: &Json, field: &ArrowField) -> Option<ScalarValue> {
     let read = |data_type| kalam_sql::bind_param(json, &column(data_type)).ok();
     match arrow_conversion::own_type(field).filter(|_| field.metadata().is_empty())? {
@@ -243,12 +246,12 @@ fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<S
     let Some(data_type) = data_type else {
         return natural(position, json);
     };
-    // As narrow as its column, `small * $1` would overflow where `small * 1000` does not.
+    // If the parameter had the column's narrow type, `small * $1` would overflow where `small * 1000` does not.
     if json.is_number() && matches!(data_type, DataType::SmallInt | DataType::Int) {
         return natural(position, json);
     }
     let bound = match kalam_sql::bind_param(json, &column(data_type)) {
-        // A number of another scale stands beside decimals as it is.
+        // A number that does not fit the inferred DECIMAL type keeps its own precision and scale.
         Err(error) if matches!(data_type, DataType::Decimal { .. }) => {
             match kalam_sql::decimal_param(json) {
                 Ok(Value::Double(_)) => return natural(position, json),
@@ -257,7 +260,7 @@ fn scalar(position: usize, json: &Json, data_type: Option<DataType>) -> Result<S
                 Err(rounded) => Err(rounded),
             }
         }
-        // So does a fraction or a larger number beside integers.
+        // Likewise, a fraction or an out-of-range number keeps its own type when it is used with integers.
         Err(_) if json.is_number() && is_number(data_type) => return natural(position, json),
         other => other,
     };
@@ -281,7 +284,7 @@ fn in_parameter(error: kalam_sql::Error, position: usize) -> Error {
     })
 }
 
-/// The literal that JSON itself suggests.
+/// Converts a parameter to the type that its JSON value implies.
 fn natural(position: usize, json: &Json) -> Result<ScalarValue, Error> {
     let value = kalam_sql::untyped_param(json).map_err(|error| in_parameter(error, position))?;
     Ok(match value.data_type() {
@@ -290,13 +293,13 @@ fn natural(position: usize, json: &Json) -> Result<ScalarValue, Error> {
     })
 }
 
-/// The query with its parameters written as literals, but for those that are `kept`.
+/// Returns the query with its parameters inlined as literals, except for those in `kept`.
 fn with_literals(
     query: &ast::Query,
     context: &StatementContext,
     kept: &HashSet<String>,
 ) -> ast::Query {
-    /// Each with the number that was written, if it is another.
+    /// The value of each parameter by name, with the original digits if parsing the JSON rounded the number.
     struct Literals<'a>(HashMap<String, (&'a Json, Option<&'a str>)>);
     impl VisitorMut for Literals<'_> {
         type Break = ();

@@ -1,8 +1,9 @@
-//! Logical plans by the text and namespace of their queries.
+//! Caches logical plans by query text and namespace.
 //!
-//! A plan is kept before its parameters are bound and before it is optimised, which would compute with them and with the time. So
-//! it holds no scope, snapshot, user, time or value (I8), and serves parameters of every type. Each use checks that its tables and
-//! views are unchanged and that the caller may read them.
+//! A plan is cached before its parameters are bound and before it is optimized, because the optimizer would fold the
+//! parameters and the current time into it. A cached plan therefore holds no scope, snapshot, user, time or value (I8),
+//! and works for parameters of any type. Each use checks that the plan's tables and views are unchanged and that the
+//! caller may read them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,20 +17,22 @@ use quick_cache::sync::Cache;
 use crate::limits::TEXT_BYTES_MAX;
 use crate::names::visibility;
 
-/// What a column of a node's schema takes with its name and metadata, about.
+/// The approximate size of one schema field, including its metadata.
 const FIELD_BYTES: usize = 256;
 
-/// Only says how many entries to expect.
+/// A typical plan size, only used to estimate the number of entries.
 const TYPICAL_PLAN_BYTES: u64 = 16 << 10;
 
+/// The namespace and the canonical text of a query.
 pub(crate) type Key = (Namespace, String);
 
-/// What the names of a query meant.
+/// The tables and views that a query's names resolved to.
 #[derive(Default)]
 pub(crate) struct Sources {
     pub tables: Vec<Arc<Table>>,
     pub views: Vec<Arc<ViewDef>>,
-    /// Whether rows were made during planning, as of system tables and series: such a plan serves one statement.
+    /// Whether rows were generated during planning, as for system tables and series. Such a plan is only valid for one
+    /// statement.
     pub has_rows: bool,
 }
 
@@ -48,6 +51,7 @@ impl quick_cache::Weighter<Key, Arc<Entry>> for Weighter {
     }
 }
 
+/// A cache of logical plans, bounded by their estimated size in bytes.
 pub(crate) struct PlanCache {
     entries: Cache<Key, Arc<Entry>, Weighter>,
     hits: AtomicU64,
@@ -75,7 +79,7 @@ impl PlanCache {
         Some(entry.plan.clone())
     }
 
-    /// Keeps a plan that had to be made, if it can serve again.
+    /// Caches a newly created plan if it can be reused.
     pub fn offer(&self, key: Key, plan: &LogicalPlan, sources: Sources) {
         if sources.has_rows || key.1.len() > TEXT_BYTES_MAX {
             return;
@@ -92,7 +96,7 @@ impl PlanCache {
         );
     }
 
-    /// For `system.stats`.
+    /// Returns the cache's counters for `system.stats`.
     pub fn metrics(&self) -> [(&'static str, u64); 4] {
         [
             ("plan_cache_entries", self.entries.len() as u64),
@@ -120,7 +124,7 @@ impl Sources {
     }
 }
 
-/// An estimate: DataFusion does not measure plans.
+/// Estimates the memory used by a plan, because DataFusion does not measure plans.
 fn bytes_of(plan: &LogicalPlan) -> usize {
     let mut bytes = 0;
     let counted = plan.apply_with_subqueries(|node| {

@@ -1,7 +1,7 @@
-//! The functions whose values depend on who asks and when.
+//! The SQL functions whose values depend on the caller or on the statement's time.
 //!
-//! Queries are planned with stand-ins that have their names and types and no values, so that a plan can be kept for others (I8). Each
-//! execution puts its own functions in their place.
+//! Queries are planned with placeholders that have the name and type of these functions but no value, so that a plan
+//! can be cached and shared between callers (I8). Each execution replaces the placeholders with its own functions.
 
 mod generated_ids;
 mod now_and_current_user;
@@ -76,6 +76,7 @@ impl StatementFunctions {
     }
 }
 
+/// A function with the name and type of a statement function. It must be replaced before execution.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct StandIn {
     name: String,

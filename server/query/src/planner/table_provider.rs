@@ -1,5 +1,7 @@
-//! A table as DataFusion sees it. Logical plans are kept for other callers, so whose slice is read, and in which snapshot, comes
-//! from the session when a scan is made (I8).
+//! Exposes a table to DataFusion.
+//!
+//! Logical plans are cached and shared between callers, so a provider holds no scope or snapshot. It takes both from
+//! the session when it creates a scan (I8).
 
 use std::sync::Arc;
 
@@ -19,16 +21,16 @@ use super::table_scan::{Scan, TableScan};
 use crate::context::read_view::Moment;
 use crate::output::json_encoding::KEY_KEY;
 
-/// Who reads, and the rows as they were when the statement began (I4).
+/// The session extension that holds the caller, and the state of the database when the statement started (I4).
 pub(crate) struct Reading {
     pub caller: Caller,
     pub permits: Arc<Permits>,
     pub moment: Moment,
-    /// Decides which rows of a STREAM table have expired.
+    /// The statement's time, which determines the expired rows of a STREAM table.
     pub now: Timestamp,
 }
 
-/// One version of a table.
+/// The DataFusion table provider for one schema version of a table.
 pub(crate) struct TableSource {
     pub table: Arc<Table>,
     schema: SchemaRef,
@@ -42,10 +44,12 @@ impl TableSource {
         }
     }
 
-    /// The rows of the session's caller, whose right to the table was checked with the names of the query.
+    /// Returns a reader for the rows of the session's caller. Access to the table was already checked during name
+    /// resolution.
     async fn reader(&self, state: &dyn Session) -> Result<SliceReader> {
         let reading = state.config().get_extension::<Reading>();
-        let reading = reading.ok_or_else(|| internal_datafusion_err!("a scan without a reader"))?;
+        let reading =
+            reading.ok_or_else(|| internal_datafusion_err!("the session has no read context"))?;
         let rights = reading.moment.rights(&reading.permits, &reading.caller);
         let reader = rights.reader(&self.table, reading.now).await;
         reader.map_err(|error| DataFusionError::External(Box::new(crate::Error::Engine(error))))

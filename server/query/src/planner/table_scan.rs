@@ -1,7 +1,7 @@
-//! Reads one slice of a table in one snapshot, as a node of a physical plan.
+//! The physical plan node that reads one slice of a table in one snapshot.
 //!
-//! Rows are decoded column by column, at most [`BATCH_ROWS`] at a time and only as fast as they are asked for. With a
-//! filter, its columns are decoded first and the others only for rows that pass.
+//! Rows are decoded on demand, column by column, in batches of at most [`BATCH_ROWS`]. If there is a filter, its
+//! columns are decoded first, and the other columns only for matching rows.
 
 pub(crate) mod index_join_rule;
 mod join_key_lookup;
@@ -37,16 +37,16 @@ use super::table_provider::TableSource;
 use join_key_lookup::Partner;
 use sequence_ranges::Ranges;
 
-/// What is read, and which of it passes.
+/// The description of a scan: its table, columns, filter and access path.
 #[derive(Clone)]
 pub(crate) struct Scan {
     table: Arc<Table>,
     reader: SliceReader,
     wanted: Arc<Wanted>,
     restrictions: Vec<Restriction>,
-    /// The rows that may pass, if a key or index tells.
+    /// The candidate rows, if the primary key or an index can identify them.
     listed: Option<Listed>,
-    /// The other side of a join, whose values name fewer rows.
+    /// The small side of a join, whose values narrow the rows to read.
     partner: Option<Arc<Partner>>,
     range: SeqRange,
     schema: SchemaRef,
@@ -111,12 +111,12 @@ impl Scan {
     }
 }
 
-/// The node of the plan. Each partition gives other rows, in order.
+/// The plan node for a [`Scan`]. Its partitions return disjoint sets of rows, each in sequence number order.
 pub(crate) struct TableScan {
     scan: Arc<Scan>,
     ranges: Ranges,
     partitions: usize,
-    /// Of each partition.
+    /// The row limit of each partition.
     limit: Option<usize>,
     direction: Direction,
     properties: Arc<PlanProperties>,
@@ -129,11 +129,12 @@ impl TableScan {
         Self::planned(Arc::new(scan), whole, 1, limit, Direction::Forward)
     }
 
-    /// The same rows in `count` partitions that are read at the same time. `None` if they cannot be parted, or are too
-    /// few for that.
+    /// Splits the scan into `count` partitions that are read in parallel. Returns `None` if the scan cannot be split or
+    /// has too few rows.
     pub fn in_partitions(&self, count: usize) -> Result<Option<Self>> {
         let scan = &self.scan;
-        // Where ranges begin and end depends on all rows, also those that a permit hides (I16).
+        // Range boundaries depend on all rows, including those that policies hide, so a scan under policies is not
+        // split (I16).
         let is_whole_range = scan.listed.is_none()
             && scan.reader.permit().is_none()
             && scan.partner.is_none()
@@ -183,7 +184,7 @@ impl TableScan {
         })
     }
 
-    /// The same rows in another order or fewer of them.
+    /// Returns a copy of the scan with another limit and direction.
     fn changed(
         &self,
         limit: Option<usize>,
@@ -204,7 +205,7 @@ impl std::fmt::Debug for TableScan {
 }
 
 impl DisplayAs for TableScan {
-    /// Names only what the statement itself holds: no user, no rows.
+    /// Shows only information from the statement itself, and never the user or any row data.
     fn fmt_as(&self, _: DisplayFormatType, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let scan = &self.scan;
         let columns = scan
@@ -280,7 +281,7 @@ impl ExecutionPlan for TableScan {
         Ok(self)
     }
 
-    /// For another execution, which has all ranges before it again.
+    /// Resets the scan, so that another execution reads all ranges again.
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         self.changed(self.limit, self.direction)
     }
@@ -305,7 +306,7 @@ impl ExecutionPlan for TableScan {
                 .map(|_| only),
             _ => None,
         };
-        // A limit counts rows in the order of before.
+        // An existing limit applies to the current order, so the direction cannot change.
         let (Some(by_seq), None) = (by_seq, self.limit) else {
             return Ok(SortOrderPushdownResult::Unsupported);
         };
@@ -362,20 +363,20 @@ fn external(error: kalam_store::Error) -> DataFusionError {
     }
 }
 
-/// A scan of one partition under way.
+/// The state of one partition of a running scan.
 struct Partition {
     scan: Arc<Scan>,
     direction: Direction,
     ranges: Ranges,
-    /// Of the range that was taken last.
+    /// The batches of the current range.
     batches: Option<Batches>,
     batch_rows: usize,
-    /// Rows that may still be given.
+    /// The number of rows that the limit still allows.
     left: usize,
 }
 
 impl Partition {
-    /// The next rows that pass; `None` at the end.
+    /// Returns the next batch of matching rows, or `None` at the end.
     async fn next(mut self) -> Result<Option<(RecordBatch, Self)>> {
         while self.left > 0 {
             let Some(batches) = &mut self.batches else {
@@ -391,7 +392,7 @@ impl Partition {
                 .map_err(external)?
             {
                 None => self.batches = None,
-                // Lets others run, and a cancelled query end, while a filter passes nothing.
+                // Yield while the filter matches nothing, so that other tasks can run and a cancelled query can stop.
                 Some(columns) if columns.rows == 0 => kalam_segment::give_way().await,
                 Some(columns) => {
                     self.left -= columns.rows;

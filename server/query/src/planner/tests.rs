@@ -1,6 +1,7 @@
 use super::*;
 
-/// What a reader gets whose query has a batch ready and had no time left when it handed over the last one.
+/// Polls a query that has a batch ready and whose deadline has passed. The argument is the time when the reader
+/// received the previous batch.
 async fn next(handed_over: Option<Instant>) -> Result<usize, Error> {
     let (sender, batches) = mpsc::channel(1);
     let empty = RecordBatch::new_empty(Arc::new(Schema::empty()));

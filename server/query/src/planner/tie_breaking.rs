@@ -1,7 +1,7 @@
-//! Rows that ORDER BY leaves equal, where LIMIT cuts between them.
+//! Breaks ORDER BY ties by primary key in queries with a LIMIT.
 //!
-//! They come in the order of their keys, as in live queries. So a page has the same rows each time, and with OFFSET no row
-//! is on two pages or on none.
+//! Live queries use the same order. A page therefore has the same rows each time, and with OFFSET no row is repeated or
+//! skipped between pages.
 
 use std::ops::ControlFlow;
 
@@ -14,8 +14,8 @@ use kalam_sql::plain::Shape;
 
 use super::filter_pushdown::SEQ_COLUMN;
 
-/// Adds the key of its first table to the order of a plain query that has a LIMIT. `key_of` returns the primary key
-/// columns of a table.
+/// Appends the primary key of the first table to the ORDER BY of a plain query that has a LIMIT. `key_of` returns the
+/// primary key columns of a table.
 pub(crate) fn settle<'a>(
     query: &mut Query,
     key_of: impl FnOnce(&ObjectName) -> Option<Vec<&'a str>>,
@@ -54,7 +54,7 @@ pub(crate) fn settle<'a>(
     terms.extend(key.into_iter().map(|column| by(&qualifier, column)));
 }
 
-/// The table of the query, and how its columns are told from others of the same name.
+/// Returns the query's first table and the qualifier for its columns.
 fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
     let TableFactor::Table { name, alias, .. } = &select.from.first()?.relation else {
         return None;
@@ -70,7 +70,7 @@ fn source(select: &Select) -> Option<(&ObjectName, Vec<Ident>)> {
     Some((name, qualifier))
 }
 
-/// Whether functions make one row of several.
+/// Returns whether the expressions contain an aggregate function.
 fn gathers(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKind) -> bool {
     let found = ast::visit_expressions(expressions, |expr| {
         let Expr::Function(function) = expr else {
@@ -87,7 +87,7 @@ fn gathers(expressions: &impl ast::Visit, kind_of: &impl Fn(&str) -> FunctionKin
     found.is_break()
 }
 
-/// The column of the table that a term of the order is.
+/// Returns the table column that an ORDER BY term refers to, if it is one.
 fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String> {
     match term {
         Expr::Identifier(name) if select.from[0].joins.is_empty() => {
@@ -103,7 +103,8 @@ fn column_of(term: &Expr, select: &Select, qualifier: &[Ident]) -> Option<String
     }
 }
 
-/// Whether a result column has the name of something else. The planner then cannot order by a column of that name.
+/// Returns whether a result column is aliased to `column`. The planner then cannot order by the table column with that
+/// name.
 fn is_renamed(select: &Select, column: &str) -> bool {
     select.projection.iter().any(
         |item| matches!(item, SelectItem::ExprWithAlias { alias, .. } if folded(alias) == column),

@@ -1,4 +1,4 @@
-//! What ON CONFLICT looks at: the primary key, a unique index, or all of them.
+//! Detects the conflicts that ON CONFLICT handles: on the primary key, on one unique index, or on all of them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,24 +10,25 @@ use kalam_store::index::values_of;
 use crate::error::Error;
 use crate::write_set::{SliceId, Work};
 
-/// Says which row is in the way of a new one.
+/// The constraints that an ON CONFLICT clause checks, which PostgreSQL calls arbiters.
 #[derive(Default)]
 pub(crate) struct Arbiters {
     has_key: bool,
     indexes: Vec<Arc<IndexDef>>,
 }
 
-/// The same during one statement, whose rows and those of its transaction are in no index yet.
+/// The conflict detector for one statement. It also tracks the pending rows of the statement and its transaction, which
+/// are not in any index yet.
 pub(crate) struct Obstacles<'a> {
     arbiters: &'a Arbiters,
     table: &'a Table,
     id: SliceId,
-    /// For each index, the keys of pending rows by values that they have or had.
+    /// For each index, a map from the current or earlier indexed values of each pending row to its key.
     pending: Vec<HashMap<IndexValues, RowKey>>,
 }
 
 impl Arbiters {
-    /// `target` are the columns that the statement names, in any order.
+    /// Resolves a conflict target. `target` lists the columns that the statement names, in any order.
     pub fn of(target: &[String], table: &Table) -> Result<Self, Error> {
         let def = &table.def;
         let mut unique = table.indexes.iter().filter(|index| index.is_unique);
@@ -79,14 +80,15 @@ impl<'a> Obstacles<'a> {
         obstacles
     }
 
-    /// A row that the work is going to write.
+    /// Records a row that the write set is going to write.
     pub fn note(&mut self, key: &RowKey, row: &Row) {
         for (index, pending) in self.arbiters.indexes.iter().zip(&mut self.pending) {
             pending.insert(values_of(index, &self.table.def, row), key.clone());
         }
     }
 
-    /// The key of the row that is in the way. Fails if that is one with the same key, and the key is no arbiter.
+    /// Returns the key of the conflicting row, if any. Fails if a row has the same primary key and the primary key is
+    /// not an arbiter.
     pub fn find(&self, work: &mut Work, key: &RowKey, row: &Row) -> Result<Option<RowKey>, Error> {
         let def = &self.table.def;
         for (index, pending) in self.arbiters.indexes.iter().zip(&self.pending) {

@@ -14,12 +14,12 @@ use crate::output::result::EncodedColumns;
 /// A query compiled for one version of its tables. It holds no scope, user or time (I8).
 pub(crate) struct DirectPlan {
     pub tables: Vec<Arc<Table>>,
-    /// `None` if only the planner understands it.
+    /// The compiled query, or `None` if it needs the planner.
     pub query: Option<PlainQuery>,
     pub columns: EncodedColumns,
 }
 
-/// The tables of a query that has the shape of a plain one; none of any other.
+/// Returns the tables of a query that has the shape of a plain query, or an empty list for any other query.
 pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableId> {
     let ids = |shape: Shape<'_>| {
         shape
@@ -32,7 +32,7 @@ pub(crate) fn tables_of(namespace: &Namespace, query: &ast::Query) -> Vec<TableI
 }
 
 impl DirectPlan {
-    /// `None` unless `ids`, from [`tables_of`], are tables.
+    /// Compiles a query. `ids` comes from [`tables_of`]. Returns `None` unless all of `ids` are existing tables.
     pub fn compile(catalog: &Catalog, ids: &[TableId], query: &ast::Query) -> Option<Self> {
         ids.first()?;
         let tables: Vec<_> = ids

@@ -12,18 +12,18 @@ use crate::error::Error;
 use crate::request::statement_env::Call;
 use crate::write_set::Found;
 
-/// A filter that names rows by their whole key.
+/// A filter that selects rows by their whole primary key.
 pub(crate) struct KeyFilter {
     key: PointFilter,
     rest: Conditions,
     uses_seq: bool,
 }
 
-/// What rows must fulfil besides where they lie.
+/// The remaining conditions, which a row must satisfy in addition to matching the key.
 struct Conditions(Vec<Expr>);
 
 impl KeyFilter {
-    /// `None` if a scan has to find the rows.
+    /// Compiles a filter, or returns `None` if finding its rows requires a scan.
     pub fn compile(
         filter: &ast::Expr,
         table: &Table,
@@ -44,7 +44,7 @@ impl KeyFilter {
         }))
     }
 
-    /// The keys that are named, each once and in order. `None` if only a comparison by the planner can tell.
+    /// Returns the selected keys, sorted and without duplicates. Returns `None` if the comparison needs the planner.
     pub fn keys(&self, call: &Call<'_>) -> Result<Option<Vec<RowKey>>, Error> {
         let Some(keys) = self.key.keys(&call.eval())? else {
             return Ok(None);
@@ -55,8 +55,8 @@ impl KeyFilter {
             .collect())
     }
 
-    /// Whether the row fulfils the rest of the filter. The planner may find out instead if the error
-    /// [is for it](kalam_sql::Error::is_for_planner).
+    /// Returns whether the row satisfies the rest of the filter. Some errors mean that the statement should fall back
+    /// to the planner: see [`is_for_planner`](kalam_sql::Error::is_for_planner).
     pub fn accepts(&self, found: &Found, context: &EvalContext<'_>) -> Result<bool, Error> {
         let seq = found.seq_for(self.uses_seq)?;
         Ok(self.rest.accept(&found.row, seq, context)?)
@@ -64,7 +64,7 @@ impl KeyFilter {
 }
 
 impl Conditions {
-    /// `None` if the planner has to evaluate one of them.
+    /// Compiles the conditions, or returns `None` if one of them needs the planner.
     pub fn compile(parts: &[ast::Expr], scope: &ColumnScope<'_>) -> Result<Option<Self>, Error> {
         let mut compiled = Vec::with_capacity(parts.len());
         for part in parts {

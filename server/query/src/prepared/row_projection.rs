@@ -1,4 +1,4 @@
-//! RETURNING, and the output of reads by key: expressions over one row.
+//! Evaluates and encodes the output columns of a single row, for RETURNING and for primary key lookups.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -16,20 +16,21 @@ use crate::output::result::EncodedColumns;
 use crate::request::idempotency::HOLE;
 use crate::request::statement_env::Call;
 
-/// The hidden column of every table.
+/// The name of the hidden sequence number column that every table has.
 pub(crate) const SEQ: &str = "_seq";
 
-/// The columns of an answer and how each comes from a row.
+/// A compiled select list: the result columns, and how to compute each from a row.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     pub fields: Vec<Field>,
-    /// `fields` as answers have them, once one did.
+    /// The encoded form of `fields`, cached on first use.
     columns: OnceLock<EncodedColumns>,
     items: Vec<Item>,
-    /// An expression that computes with `_seq`.
+    /// The text of the first expression that computes with `_seq`, if any.
     computed_seq: Option<String>,
 }
 
+/// The source of one result column.
 #[derive(Debug)]
 enum Item {
     Column(usize),
@@ -37,16 +38,16 @@ enum Item {
     Expr(Expr),
 }
 
-/// What is known of a row's sequence number while its output is written.
+/// The sequence number of a row whose output is being encoded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KnownSeq {
     Known(SeqId),
-    /// Ordering will give it out: the cell becomes a [`HOLE`].
+    /// The number is assigned at commit, so the output gets a [`SEQ_PLACEHOLDER`].
     Later,
 }
 
 impl Output {
-    /// Compiles what stands after RETURNING or SELECT. Whatever needs the planner is [`kalam_sql::Error::NotSimple`].
+    /// Compiles a RETURNING or SELECT list. Fails with [`kalam_sql::Error::NotSimple`] if an item needs the planner.
     pub fn compile(
         items: &[SelectItem],
         table: &Table,
@@ -70,7 +71,9 @@ impl Output {
                     if name.0.len() != 1 || named.as_deref() != Some(alias.unwrap_or(&def.id.name))
                     {
                         return Err(Error::Plan {
-                            message: format!("`{name}.*` names no table of the statement"),
+                            message: format!(
+                                "`{name}.*` does not refer to a table in the statement"
+                            ),
                         });
                     }
                     output.push_all(def);
@@ -89,8 +92,8 @@ impl Output {
         self.items.is_empty()
     }
 
-    /// Whether no item is an expression whose column name is left to the planner, as that of a column that comes twice
-    /// is, or whose type only shows at run time.
+    /// Returns whether the names and types of all result columns are known without the planner. That excludes unnamed
+    /// expressions, duplicate column names, and expressions whose type is only known at run time.
     pub fn is_plain(&self, items: &[SelectItem]) -> bool {
         let computed_names = items.iter().any(|item| match item {
             SelectItem::UnnamedExpr(expr) => !matches!(
@@ -184,7 +187,8 @@ impl Output {
         Ok(())
     }
 
-    /// For RETURNING: an expression over a number that is not known yet has no value.
+    /// Fails if an expression computes with `_seq`. RETURNING cannot evaluate it, because the sequence number is not
+    /// assigned yet.
     pub fn require_no_computed_seq(&self) -> Result<(), Error> {
         match &self.computed_seq {
             None => Ok(()),
@@ -194,7 +198,7 @@ impl Output {
         }
     }
 
-    /// Appends one row as a JSON array; says how many holes it has.
+    /// Appends one row as a JSON array, and returns the number of sequence number placeholders in it.
     pub fn append(
         &self,
         row: &Row,
@@ -240,14 +244,14 @@ impl Output {
         Ok(holes)
     }
 
-    /// The columns, for an answer.
+    /// Returns the encoded result columns.
     pub fn columns(&self) -> EncodedColumns {
         self.columns
             .get_or_init(|| self.fields.clone().into())
             .clone()
     }
 
-    /// The columns, where the type of an expression with parameters is that of its value in `row`.
+    /// Returns the result columns. An expression whose type depends on parameters gets the type of its value for `row`.
     pub fn fields_for(&self, row: &Row, context: &EvalContext<'_>) -> Vec<Field> {
         let mut fields = self.fields.clone();
         for (field, item) in fields.iter_mut().zip(&self.items) {
@@ -263,12 +267,12 @@ impl Output {
     }
 }
 
-/// `_seq` as a cell.
+/// Converts a sequence number to the value of `_seq`.
 pub(crate) fn seq_value(seq: SeqId) -> Value {
     Value::BigInt(i64::try_from(seq.0).unwrap_or(i64::MAX))
 }
 
-/// Whether `_seq` occurs anywhere inside.
+/// Returns whether `_seq` occurs anywhere in `tree`.
 pub(crate) fn mentions_seq(tree: &impl ast::Visit) -> bool {
     use std::ops::ControlFlow;
     let found = ast::visit_expressions(tree, |inner| {

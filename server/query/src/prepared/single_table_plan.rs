@@ -1,4 +1,4 @@
-//! Compiles statements about the rows of one table. What comes out names no user, scope or time (I8).
+//! Compiles INSERT, UPDATE and DELETE on a single table. The compiled form holds no user, scope or time (I8).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,38 +15,39 @@ use super::row_projection::{Output, mentions_seq};
 use crate::error::Error;
 use crate::error::name_suggestions::nearest;
 
-/// A compiled statement.
+/// A statement compiled for one version of its table.
 pub(crate) struct Plan {
-    /// The version of the table that it is compiled for.
+    /// The version of the table that the statement was compiled for.
     pub table: Arc<Table>,
     pub form: Form,
 }
 
-/// Its parts.
+/// The compiled form of each kind of statement.
 pub(crate) enum Form {
     Insert(Insert),
     Update(Update),
     Delete(Delete),
     Select(PointSelect),
-    /// A SELECT that does not name its rows by key.
+    /// A SELECT that is not a primary key lookup.
     Search,
 }
 
+/// A compiled INSERT.
 pub(crate) struct Insert {
-    /// For each column of the table its position in the source; `None` if the statement does not name it.
+    /// For each table column, its position in the source rows, or `None` if the statement omits the column.
     pub positions: Vec<Option<usize>>,
-    /// For each position the column of the table.
+    /// For each position in the source rows, the index of the table column.
     pub targets: Vec<usize>,
-    /// For each column of the table its default.
+    /// The default of each table column.
     pub defaults: Vec<Option<Expr>>,
-    /// VALUES; empty for INSERT … SELECT.
+    /// The rows of VALUES. Empty for INSERT … SELECT.
     pub rows: Vec<Vec<Source>>,
     pub conflict: Option<Conflict>,
     pub arbiters: Arbiters,
     pub returning: Output,
 }
 
-/// Where a value of VALUES or SET comes from.
+/// The source of one value in VALUES or SET.
 pub(crate) enum Source {
     Default,
     Expr(Expr),
@@ -54,6 +55,7 @@ pub(crate) enum Source {
     Planned,
 }
 
+/// A compiled ON CONFLICT action.
 pub(crate) enum Conflict {
     Nothing,
     Update {
@@ -63,27 +65,29 @@ pub(crate) enum Conflict {
     },
 }
 
+/// A compiled UPDATE.
 pub(crate) struct Update {
     pub assignments: Vec<(usize, Source)>,
-    /// Whether one of them asks for `_seq`.
+    /// Whether an assignment reads `_seq`.
     pub uses_seq: bool,
     pub defaults: Vec<Option<Expr>>,
-    /// Rows by key; else a scan finds them.
+    /// The primary key filter, or `None` if a scan must find the rows.
     pub key: Option<KeyFilter>,
     pub returning: Output,
 }
 
+/// A compiled DELETE.
 pub(crate) struct Delete {
     pub key: Option<KeyFilter>,
     pub returning: Output,
 }
 
-/// A SELECT by key.
+/// A compiled SELECT by primary key.
 pub(crate) struct PointSelect {
     pub key: KeyFilter,
     pub output: Output,
     pub uses_seq: bool,
-    /// Must be at least as many rows as keys are named.
+    /// The LIMIT. The lookup is only used if the limit is at least the number of keys.
     pub limit: Option<Limit>,
 }
 
@@ -98,7 +102,7 @@ pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Resul
         InsertSource::Query(_) => Vec::new(),
         InsertSource::Values(rows) => {
             let compile_row = |(index, row): (usize, &Vec<Cell>)| {
-                // Without a list of columns a row may stop early: the others take their defaults.
+                // Without a column list, a row may omit trailing columns, which get their defaults.
                 let short =
                     statement.columns.is_empty() && row.len() < targets.len() && !row.is_empty();
                 if row.len() != targets.len() && !short {
@@ -143,7 +147,7 @@ pub(crate) fn insert(statement: &statement::Insert, table: &Arc<Table>) -> Resul
     })
 }
 
-/// The columns that INSERT names, or all.
+/// Returns the indexes of the columns that INSERT lists, or of all columns if it has no list.
 fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
     if names.is_empty() {
         return Ok((0..table.def.columns.len()).collect());
@@ -164,7 +168,7 @@ fn targets(names: &[String], table: &Table) -> Result<Vec<usize>, Error> {
         .collect()
 }
 
-/// Position of a column; the hint names one that was perhaps meant.
+/// Returns the position of a column. If it is not found, the error suggests a similar name.
 pub(crate) fn column(name: &str, table: &Table) -> Result<usize, Error> {
     table
         .def
@@ -190,7 +194,7 @@ fn source(cell: &Cell, scope: &ColumnScope<'_>) -> Result<Source, Error> {
     }
 }
 
-/// The compiled default of each column.
+/// Compiles the default of each column.
 pub(crate) fn defaults(table: &Table) -> Result<Vec<Option<Expr>>, Error> {
     let compile = |column| Ok(kalam_sql::compile_default(column)?);
     table.def.columns.iter().map(compile).collect()
@@ -262,7 +266,7 @@ fn simple(expr: &ast::Expr, scope: &ColumnScope<'_>, place: &str) -> Result<Expr
     })
 }
 
-/// SET: each column once, none of the key.
+/// Compiles a SET list. A column may only be assigned once, and primary key columns cannot be assigned.
 fn assignments(
     assignments: &[Assignment],
     table: &Table,

@@ -1,7 +1,7 @@
-//! Parsed statements by their text, with what was compiled from them.
+//! Caches parsed statements and their compiled forms by SQL text.
 //!
-//! An entry holds neither scope nor user nor time (I8): the same entry serves every caller. Only statements about rows are
-//! kept, so that no password stays in memory.
+//! An entry holds no scope, user or time (I8), so all callers share it. Only queries, writes and transaction control
+//! statements are cached, so that no password stays in memory.
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
@@ -22,16 +22,17 @@ use crate::error::Error;
 use crate::limits::TEXT_BYTES_MAX;
 use crate::names::table_lookup;
 
-/// A syntax tree takes about this many bytes for each byte of its text.
+/// The approximate size of a syntax tree per byte of SQL text.
 const TREE_BYTES_PER_TEXT_BYTE: u64 = 24;
 
-/// The statements of one text in one namespace.
+/// The statements of one SQL text, prepared for one namespace.
 pub(crate) struct Script {
     pub statements: Vec<Prepared>,
 }
 
 impl Script {
-    /// Several statements take parameters only if they are one transaction. They share them.
+    /// Checks the parameters of a request with several statements. Such a request may only have parameters if it is a
+    /// single transaction, whose statements share them.
     pub fn check_shared_params(&self, params: &[Json]) -> Result<(), Error> {
         let ([first, inside @ .., last], [_, ..]) = (&self.statements[..], params) else {
             return Ok(());
@@ -54,16 +55,16 @@ impl Script {
     }
 }
 
-/// One statement and its compiled form.
+/// A parsed statement with its lazily compiled forms.
 pub(crate) struct Prepared {
     pub parsed: Parsed,
-    /// The table that a statement about rows names; `None` inside if the name cannot name anything.
+    /// The table that the statement writes. The inner value is `None` if the name is malformed.
     table: OnceLock<Option<TableId>>,
-    /// Made for one version of the table; another version compiles it again.
+    /// The plan for one version of the table. It is recompiled when the version changes.
     plan: RwLock<Option<Arc<Plan>>>,
-    /// The tables of a plain query; none of any other.
+    /// The tables of a plain query. Empty for any other statement.
     plain_tables: OnceLock<Vec<TableId>>,
-    /// Made for one version of each of them.
+    /// The direct plan for one version of each table in `plain_tables`.
     direct: RwLock<Option<Arc<DirectPlan>>>,
 }
 
@@ -86,20 +87,21 @@ impl Prepared {
             .ok_or_else(|| Error::internal("a generated statement is empty"))
     }
 
-    /// The full name of the table. The same statement of a script always sees the same `namespace`.
+    /// Returns the fully qualified table name. It can be cached, because a statement of a script always runs with the
+    /// same `namespace`.
     pub fn table_id(&self, namespace: &Namespace, reference: &TableRef) -> Option<&TableId> {
         self.table
             .get_or_init(|| table_lookup::table_id(namespace, reference))
             .as_ref()
     }
 
-    /// The tables of a query that may need no planner; none of any other.
+    /// Returns the tables of a query that might run without the planner, or an empty list for any other query.
     pub fn plain_tables(&self, namespace: &Namespace, query: &ast::Query) -> &[TableId] {
         self.plain_tables
             .get_or_init(|| tables_of(namespace, query))
     }
 
-    /// The compiled form of a plain query for the tables of the catalog.
+    /// Returns the direct plan of a plain query, recompiling it if its tables have changed.
     pub fn direct(
         &self,
         catalog: &Catalog,
@@ -120,7 +122,7 @@ impl Prepared {
         Some(plan)
     }
 
-    /// Every parameter is given and none is left over.
+    /// Fails unless the request supplies exactly the parameters that the statement uses.
     pub fn check_params(&self, params: &[Json]) -> Result<(), Error> {
         let (given, used) = (params.len(), self.parsed.parameters);
         match given.cmp(&used) {
@@ -132,7 +134,7 @@ impl Prepared {
         }
     }
 
-    /// The compiled form for `table`, which the caller may see.
+    /// Returns the plan for `table`, compiling it if necessary. The table must be visible to the caller.
     pub fn plan(
         &self,
         table: &Arc<Table>,
@@ -165,6 +167,7 @@ impl Hash for Key {
     }
 }
 
+/// A borrowed [`Key`], for lookups without allocation.
 #[derive(Hash)]
 struct KeyRef<'a> {
     namespace: &'a Namespace,
@@ -187,7 +190,7 @@ impl quick_cache::Weighter<Key, Arc<Script>> for Weighter {
     }
 }
 
-/// The parsed statements that are likely to come again.
+/// A cache of parsed statements, bounded by their estimated size in bytes.
 pub(crate) struct StatementCache {
     scripts: Cache<Key, Arc<Script>, Weighter>,
 }
@@ -203,7 +206,8 @@ impl StatementCache {
         }
     }
 
-    /// The statements of `text`; names without namespace will mean `namespace`.
+    /// Returns the parsed statements of `text`, from the cache if possible. Unqualified names will resolve in
+    /// `namespace`.
     pub fn script(
         &self,
         namespace: &Namespace,

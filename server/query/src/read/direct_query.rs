@@ -1,7 +1,7 @@
-//! Answers plain queries without the planner, as long as they read few rows.
+//! Runs plain queries that read few rows without the planner. This is called a direct read.
 //!
-//! Nothing is sent before the whole result is there. So a query that turns out too large, or whose expressions fail, is handed to
-//! the planner with the same snapshot and time, and nobody can tell which of the two has answered.
+//! Nothing is sent until the result is complete. A query that reads too much, or whose expressions fail, can therefore
+//! fall back to the planner with the same snapshot and time. The client cannot tell which path produced the result.
 
 mod row_fetching;
 
@@ -19,10 +19,10 @@ use crate::prepared::direct_plan::DirectPlan;
 use crate::request::statement_env::Call;
 use row_fetching::{Gatherer, Stop, Trace};
 
-/// Parts of expressions that one query evaluates at most, for all rows together: a few milliseconds.
+/// The maximum number of expression nodes that one query evaluates over all rows, which takes a few milliseconds.
 const NODES_MAX: usize = 500_000;
 
-/// The rows of a result, before their cells are computed.
+/// The rows of a direct read, before the result columns are computed.
 pub(crate) struct DirectRows<'a> {
     plan: &'a DirectPlan,
     query: BoundQuery<'a>,
@@ -31,7 +31,8 @@ pub(crate) struct DirectRows<'a> {
 }
 
 impl DirectPlan {
-    /// Reads the rows; `None` leaves them to the planner, also if a table is hidden from the caller.
+    /// Reads the rows. Returns `None` if the query must fall back to the planner, which includes the case of a hidden
+    /// table.
     pub async fn run(
         &self,
         call: &Call<'_>,
@@ -47,7 +48,8 @@ impl DirectPlan {
         .await
     }
 
-    /// The same as values. Only columns of tables have a form in Arrow that is known without the planner.
+    /// Like [`run`](Self::run), but returns values. It only handles queries that select table columns, because only the
+    /// planner knows the Arrow types of other expressions.
     pub async fn values(
         &self,
         call: &Call<'_>,
@@ -92,7 +94,7 @@ impl DirectPlan {
 }
 
 impl DirectRows<'_> {
-    /// `None` if a cell cannot be computed.
+    /// Encodes the result. Returns `None` if an expression fails, so that the query falls back to the planner.
     pub fn answer(self, call: &Call<'_>) -> Result<Option<Answer>, Error> {
         const CELL_BYTES: usize = 32;
         let (count, fields) = (self.rows.len() as u64, self.plan.columns.len());
@@ -127,7 +129,7 @@ impl DirectRows<'_> {
         self.rows.iter().map(cells).collect()
     }
 
-    /// How the rows were found, for EXPLAIN.
+    /// Describes how the rows were found, for EXPLAIN.
     pub fn explanation(&self) -> String {
         let Trace {
             via,

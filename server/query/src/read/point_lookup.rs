@@ -1,6 +1,6 @@
-//! Reads and writes by primary key that need no planner.
+//! Runs a SELECT by primary key without the planner.
 //!
-//! Whatever is not understood here completely is left to the planner, whose answers these equal.
+//! Any query that this module does not fully support falls back to the planner. Both paths return the same results.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::request::statement_env::Call;
 use crate::write_set::policy_checks::Required;
 use crate::write_set::{Found, SliceId, Work};
 
-/// A SELECT by key that is about to read its rows.
+/// A primary key lookup whose table, scope and keys are resolved.
 pub(crate) struct PointRead {
     pub table: Arc<Table>,
     pub scope: Scope,
@@ -31,7 +31,7 @@ pub(crate) struct PointRead {
     plan: Arc<Plan>,
 }
 
-/// Answers a SELECT by key; `None` leaves it to others, also if the table is missing or hidden.
+/// Runs a SELECT as a primary key lookup. Returns `None` if it is not one, or if the table is missing or hidden.
 pub(crate) async fn select(
     call: &Call<'_>,
     moment: &Moment,
@@ -43,16 +43,17 @@ pub(crate) async fn select(
     };
     let reader = call.rights(moment).reader(&read.table, call.now);
     let reader = call.reading(reader).await?;
-    // In the order of `_seq`, as every other way gives them. A key that cannot be read fails when its row is read.
+    // Return rows in `_seq` order, like every other read path. An error is ignored here, and reported when the row is
+    // read.
     read.keys.sort_by_cached_key(|key| reader.seq_of(key).ok());
     read.answer(call, Source::Stored(&mut Lookup::new(reader)))
         .await
 }
 
-/// Where the rows of keys are found.
+/// The place where a lookup finds its rows.
 pub(crate) enum Source<'a> {
     Stored(&'a mut Lookup),
-    /// With what a transaction has written so far, as far as the caller may read it.
+    /// The stored rows plus a transaction's pending writes, filtered by the caller's policies.
     Pending(&'a mut Work, SliceId, &'a Required),
 }
 
@@ -69,7 +70,7 @@ impl Source<'_> {
 }
 
 impl PointRead {
-    /// `None` if the query is not of that form.
+    /// Resolves the table and keys of a query, or returns `None` if it is not a primary key lookup.
     pub fn open(
         call: &Call<'_>,
         catalog: &Catalog,
@@ -104,7 +105,7 @@ impl PointRead {
         }))
     }
 
-    /// Filters and encodes the rows of the keys.
+    /// Reads, filters and encodes the rows for the keys. Returns `None` if the query must fall back to the planner.
     pub async fn answer(
         &self,
         call: &Call<'_>,
@@ -113,7 +114,7 @@ impl PointRead {
         let Form::Select(select) = &self.plan.form else {
             return Ok(None);
         };
-        // One for all rows: they are read on a thread that every request shares.
+        // All rows share one small budget, because they are evaluated on a thread that all requests share.
         let context = call.eval_within(Effort::SMALL);
         let (mut encoded, mut count) = (Vec::with_capacity(256), 0);
         for (index, key) in self.keys.iter().enumerate() {
@@ -126,7 +127,7 @@ impl PointRead {
             call.check_time()?;
             match select.append(call, &context, &found, &mut encoded) {
                 Ok(is_accepted) => count += u64::from(is_accepted),
-                // A parameter has a type that only the planner handles, or too much text is compared.
+                // A parameter has a type that only the planner handles, or the filter compares too much text.
                 Err(Error::Sql(error)) if error.is_for_planner() => return Ok(None),
                 Err(error) => return Err(error),
             }
@@ -142,7 +143,7 @@ impl PointRead {
 }
 
 impl PointSelect {
-    /// Encodes a row if it fulfils the filter, and says whether it does.
+    /// Encodes a row if it satisfies the filter, and returns whether it does.
     fn append(
         &self,
         call: &Call<'_>,
@@ -159,7 +160,7 @@ impl PointSelect {
     }
 }
 
-/// The compiled form of a plain query of one table.
+/// Compiles a plain query on one table.
 fn compile(query: &ast::Query, table: &Arc<Table>) -> Plan {
     let select = match query.body.as_ref() {
         SetExpr::Select(select) if table.def.kind != TableKind::Stream => {
@@ -182,7 +183,7 @@ fn point_select(query: &ast::Query, select: &ast::Select, table: &Table) -> Opti
         None => None,
     };
     let alias = alias_of(select);
-    // The planner finds the same mistakes and words them for whole queries.
+    // Ignore errors here. The planner finds the same errors, and reports them in the context of the whole query.
     let key = KeyFilter::compile(select.selection.as_ref()?, table, alias.as_deref()).ok()??;
     let output = Output::compile(&select.projection, table, alias.as_deref()).ok()?;
     output.is_plain(&select.projection).then_some(PointSelect {

@@ -1,7 +1,8 @@
-//! Repeatable writes: a request id makes the second try of a write return the first answer.
+//! Idempotent writes: a retry with the same request id returns the response of the first attempt.
 //!
-//! An answer is complete before the write is ordered, except for the sequence numbers that ordering gives out. Their
-//! cells are holes in the encoded rows, which are filled when the numbers are known, also when a stored answer is used.
+//! The response is encoded before the write is proposed, when the sequence numbers are not assigned yet. The encoded
+//! rows contain placeholders for them. The placeholders are filled in after the commit, and again whenever the stored
+//! response is replayed.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -18,29 +19,30 @@ use crate::error::Error;
 use crate::output::json_encoding;
 use crate::output::result::Answer;
 
-/// Stands where a sequence number will. JSON text never holds this byte: it must be escaped in strings.
+/// The placeholder byte for a sequence number. JSON text never contains this byte, because strings must escape it.
 pub(crate) const HOLE: u8 = 0;
 
-/// Longest request id in bytes.
+/// The maximum length of a request id.
 const ID_BYTES_MAX: usize = 128;
 
-/// Between the id of a request and the place of a statement in it. Clients make ids like `order-7#1` themselves.
+/// The separator between a request id and a statement's position in the request. A printable one could collide with
+/// client ids such as `order-7#1`.
 const PLACE_MARK: char = '\0';
 
-/// First byte of a stored answer (I11).
+/// The format version, which is the first byte of a stored response (I11).
 const ANSWER_VERSION: u8 = 1;
 
-/// The id under which one statement or transaction is repeatable.
+/// The idempotency key of one statement or transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestKey {
     pub id: String,
-    /// Who really asks: inside EXECUTE AS the actor.
+    /// The authenticated user. Inside EXECUTE AS USER, this is the impersonating user.
     pub user: UserId,
     pub hash: u64,
 }
 
 impl RequestKey {
-    /// `part` tells the statements of one request apart.
+    /// Creates a key. `part` distinguishes the statements of one request.
     pub fn new(
         caller: &Caller,
         id: &str,
@@ -71,7 +73,7 @@ impl RequestKey {
         })
     }
 
-    /// The answers of the first try, if there was one.
+    /// Returns the first sequence number and the results of an earlier attempt, if there was one.
     pub fn stored(
         &self,
         snapshot: &Snapshot,
@@ -102,7 +104,7 @@ impl RequestKey {
         }
     }
 
-    /// The same key, valid on one socket only.
+    /// Returns a variant of this key that is only valid on one socket.
     pub fn for_socket(&self, socket: i64) -> Self {
         let id = format!("{}{PLACE_MARK}socket {socket}", self.id);
         Self { id, ..self.clone() }
@@ -114,7 +116,7 @@ impl RequestKey {
     }
 }
 
-/// The answer of one statement that writes, complete but for sequence numbers.
+/// The result of one write statement, complete except for its sequence numbers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WriteAnswer {
     pub message: Option<String>,
@@ -122,10 +124,11 @@ pub(crate) struct WriteAnswer {
     pub as_user: UserId,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub schema: Vec<Field>,
-    /// Encoded rows with a [`HOLE`] for each number that is not known.
+    /// The encoded rows, with a [`SEQ_PLACEHOLDER`] for each sequence number that is not assigned yet.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub rows: String,
-    /// For each hole the place of its mutation in the command; `None` if the row did not stay.
+    /// For each placeholder, the position of its mutation in the command, or `None` if the row was not written in the
+    /// end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holes: Vec<Option<u64>>,
 }
@@ -133,21 +136,21 @@ pub(crate) struct WriteAnswer {
 impl WriteAnswer {
     fn encode_all(answers: &[Self]) -> Vec<u8> {
         let mut bytes = vec![ANSWER_VERSION];
-        serde_json::to_writer(&mut bytes, answers)
-            .expect("an answer holds only what JSON can hold");
+        serde_json::to_writer(&mut bytes, answers).expect("a result is always valid JSON");
         bytes
     }
 
-    /// Reads what a command carried.
+    /// Decodes the results that a command stored.
     pub fn decode_all(bytes: &[u8]) -> Result<Vec<Self>, Error> {
-        let corrupt = || Error::internal("a stored answer cannot be read");
+        let corrupt = || Error::internal("a stored response cannot be decoded");
         match bytes.split_first() {
             Some((&ANSWER_VERSION, json)) => serde_json::from_slice(json).map_err(|_| corrupt()),
             _ => Err(corrupt()),
         }
     }
 
-    /// The answer as the client gets it. `first_seq` is the number of the command's first mutation.
+    /// Fills in the sequence numbers and returns the result for the client. `first_seq` belongs to the command's first
+    /// mutation.
     pub fn finish(self, first_seq: SeqId) -> Answer {
         let rows = if self.schema.is_empty() {
             None

@@ -1,7 +1,8 @@
-//! The line of the audit log for a write inside `EXECUTE AS USER`.
+//! Writes the audit record for a write inside `EXECUTE AS USER`.
 //!
-//! Written first, it would cost each such write a second wait for the disk. So it enters the queue directly before the
-//! write, and the two mostly share a commit. No write is kept without its line, and no answer is given.
+//! Committing the record first would cost each such write a second fsync. The record is instead queued directly before
+//! the write, so the two usually share a commit. The write is never committed without its record, and no response is
+//! sent before the record is committed.
 
 use kalam_engine::Engine;
 use kalam_model::AuditRecord;
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::error::Error;
 
-/// A line that is written once: with the statement's first command, or before its answer.
+/// An audit record that is written exactly once: with the statement's first command, or before its response.
 pub(crate) struct DueAudit(Mutex<Option<AuditRecord>>);
 
 impl DueAudit {
@@ -17,7 +18,7 @@ impl DueAudit {
         Self(Mutex::new(Some(record)))
     }
 
-    /// Writes the line, unless that was done.
+    /// Writes the record, unless it was already written.
     pub async fn write(&self, engine: &Engine) -> Result<(), Error> {
         let record = self.0.lock().take();
         match record {
@@ -26,7 +27,7 @@ impl DueAudit {
         }
     }
 
-    /// Runs `write` with the line ahead of it in the queue.
+    /// Runs `write` with the record queued ahead of it.
     pub async fn before<T>(
         &self,
         engine: &Engine,

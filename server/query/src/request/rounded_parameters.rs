@@ -1,30 +1,30 @@
-//! Looks up how the numbers among the parameters of a request were written.
+//! Recovers the original digits of numeric parameters that were rounded when the request's JSON was parsed.
 //!
-//! Its text is read a second time for that, so this is done only where a number may have lost digits.
+//! This parses the request a second time, so it is only done if a number may have lost precision.
 
 use kalam_sql::RoundedParams;
 use serde::Deserialize;
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-/// Digits, with or without a point, of the shortest number that a DOUBLE may not keep.
+/// The length of the shortest number, including any decimal point, that a DOUBLE may not represent exactly.
 const LONG_NUMBER_BYTES: usize = 16;
 
-/// A request, or a message that is one.
+/// The raw parameters of an HTTP request, or of a WebSocket message with the same shape.
 #[derive(Deserialize)]
 struct Request<'a> {
     #[serde(borrow)]
     params: Option<Vec<&'a RawValue>>,
 }
 
-/// A message that begins a subscription.
+/// The raw parameters of a subscribe message.
 #[derive(Deserialize)]
 struct Subscribe<'a> {
     #[serde(borrow)]
     subscription: Request<'a>,
 }
 
-/// Those of `params` that are not what was written in `request`, the JSON text that they were read from.
+/// Returns the parameters that were rounded. `request` is the JSON text that `params` was parsed from.
 #[must_use]
 pub fn rounded_params(params: &[Json], request: &[u8]) -> Option<Box<RoundedParams>> {
     if !may_be_rounded(params, request) {
@@ -34,7 +34,8 @@ pub fn rounded_params(params: &[Json], request: &[u8]) -> Option<Box<RoundedPara
     RoundedParams::find(params, &request.params?).map(Box::new)
 }
 
-/// The same for a message that begins a subscription: there text takes their place, which its filter reads exactly.
+/// Replaces each rounded parameter of a subscribe message with a string of its original digits, which the
+/// subscription's filter parses exactly.
 pub fn write_out_rounded(params: &mut [Json], message: &[u8]) {
     if may_be_rounded(params, message)
         && let Ok(Subscribe { subscription }) = serde_json::from_slice(message)
@@ -49,7 +50,8 @@ fn may_be_rounded(params: &[Json], text: &[u8]) -> bool {
     params.iter().any(Json::is_f64) && has_long_number(text)
 }
 
-/// A long number covers one of the bytes that are looked at.
+/// Returns whether `text` contains a long number. It only probes every `LONG_NUMBER_BYTES`th byte, because a long
+/// number must cover one of them.
 fn has_long_number(text: &[u8]) -> bool {
     let is_part = |byte: &&u8| byte.is_ascii_digit() || **byte == b'.';
     (0..text.len()).step_by(LONG_NUMBER_BYTES).any(|at| {

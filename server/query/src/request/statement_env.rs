@@ -1,4 +1,5 @@
-//! What one statement runs in. The code of each kind of statement imports this, and this imports none of it.
+//! The environment in which a statement runs. The code for each kind of statement depends on this module, never the
+//! reverse.
 
 use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
@@ -27,28 +28,28 @@ use crate::output::result::{self, Answer};
 use crate::output::unsent_responses::UnsentAnswers;
 use crate::planner::Planner;
 
-/// What is known about a request beyond its body.
+/// The context of a request that is not part of its body.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RequestMeta<'a> {
-    /// `X-Request-ID`, for logs and the audit log.
+    /// The `X-Request-ID` header, for the server log and the audit log.
     pub x_request_id: Option<&'a str>,
     pub client_ip: Option<IpAddr>,
-    /// Without it addresses are relative to that of the request.
+    /// The origin for WebSocket URLs. Without it, URLs are relative to the request's URL.
     pub ws_origin: Option<WsOrigin<'a>>,
-    /// Parameters that are not what was written; see [`rounded_params`](crate::rounded_params).
+    /// The parameters that lost precision during parsing. See [`rounded_params`](crate::rounded_params).
     pub rounded: Option<&'a RoundedParams>,
-    /// Of the socket that the request came through.
+    /// The presence state of the WebSocket that carried the request, if any.
     pub presence: Option<&'a Arc<Presence>>,
-    /// How the client wants the values of BYTES columns.
+    /// The client's chosen encoding for BYTES values.
     pub bytes: BytesEncoding,
 }
 
-/// Where the client reaches the server with a WebSocket. Displays as `ws://host:port`.
+/// The origin at which the client can open a WebSocket. It displays as `ws://host:port`.
 #[derive(Clone, Copy, Debug)]
 pub struct WsOrigin<'a> {
-    /// With the port, if it is not that of the scheme.
+    /// The host, including the port unless it is the scheme's default.
     pub host: &'a str,
-    /// Whether there is TLS on the way.
+    /// Whether the client connects with TLS.
     pub is_secure: bool,
 }
 
@@ -59,7 +60,7 @@ impl Display for WsOrigin<'_> {
     }
 }
 
-/// What all statements of a server share.
+/// The state that all statements on a server share.
 pub(crate) struct Inner {
     pub engine: Arc<Engine>,
     pub limits: Limits,
@@ -68,7 +69,7 @@ pub(crate) struct Inner {
     pub unsent: UnsentAnswers,
 }
 
-/// What one statement runs in.
+/// The environment of one statement: its caller, namespace, parameters, time, deadline and result budget.
 #[derive(Clone)]
 pub(crate) struct Call<'a> {
     pub inner: &'a Inner,
@@ -78,7 +79,7 @@ pub(crate) struct Call<'a> {
     pub sql: &'a str,
     pub params: &'a [Json],
     pub now: Timestamp,
-    /// What the statement reads, inside of a unit of work that has to read the same.
+    /// The pinned read view, if several reads must see the same state, as in a transaction.
     pub moment: Option<Moment>,
     pub deadline: Instant,
     pub room: Room,
@@ -87,13 +88,13 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Sets clock and deadline for the next statement.
+    /// Resets the time and the deadline for the next statement.
     pub fn restart(&mut self) {
         self.now = Timestamp::now();
         self.deadline = self.inner.limits.deadline();
     }
 
-    /// What the planner needs.
+    /// Returns the statement's inputs for the planner.
     pub fn context(&self) -> StatementContext {
         StatementContext {
             namespace: self.namespace.clone(),
@@ -107,13 +108,13 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// What the statement reads.
+    /// Returns the pinned read view, or a new view of the current state.
     pub fn moment(&self) -> Moment {
         let moment = self.moment.clone();
         moment.unwrap_or_else(|| Moment::now(&self.inner.engine))
     }
 
-    /// What the caller may read and write at that moment.
+    /// Returns the caller's permissions in the given read view.
     pub fn rights<'m>(&'m self, moment: &'m Moment) -> Rights<'m> {
         moment.rights(self.inner.engine.permits(), self.caller)
     }
@@ -125,12 +126,13 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// What compiled expressions need that no planner can evaluate instead.
+    /// Returns the context for compiled expressions that cannot fall back to the planner, which get a large scan
+    /// budget.
     pub fn eval(&self) -> EvalContext<'a> {
         self.eval_within(Effort::LARGE)
     }
 
-    /// What compiled expressions need that may go through so many bytes of text together.
+    /// Returns a context in which compiled expressions may scan `scan_bytes` bytes of text in total.
     pub fn eval_within(&self, effort: usize) -> EvalContext<'a> {
         EvalContext {
             now: self.now,
@@ -146,7 +148,7 @@ impl<'a> Call<'a> {
         result::message(&self.caller.user, text)
     }
 
-    /// The answer of `DROP … [IF EXISTS]`.
+    /// Returns the result of `DROP … [IF EXISTS]`.
     pub fn dropped(
         &self,
         what: &str,
@@ -168,7 +170,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Fails if the statement's time is over.
+    /// Fails if the statement's deadline has passed.
     pub fn check_time(&self) -> Result<(), Error> {
         if Instant::now() > self.deadline {
             Err(self.timeout())
@@ -177,14 +179,14 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Waits for `future`, at most until the deadline.
+    /// Awaits `future`, or fails at the statement's deadline.
     pub async fn within<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
         tokio::time::timeout_at(self.deadline.into(), future)
             .await
             .map_err(|_| self.timeout())
     }
 
-    /// The same for a read of rows, which costs no timer unless it waits for a file.
+    /// Awaits a row read under the deadline. A timer is only created if the read has to wait for a file.
     pub async fn reading<T, E: Into<Error>>(
         &self,
         read: impl Future<Output = Result<T, E>>,
@@ -196,7 +198,7 @@ impl<'a> Call<'a> {
         Box::pin(self.within(read)).await?.map_err(Into::into)
     }
 
-    /// The same for work on a thread that may block.
+    /// Runs `work` on a blocking thread, under the deadline.
     pub async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, kalam_store::Error> + Send + 'static,
@@ -207,7 +209,8 @@ impl<'a> Call<'a> {
             .map_err(Error::foreign)??)
     }
 
-    /// Succeeds only if the job is completed. One that takes too long, or waits for its storage, goes on without the statement.
+    /// Waits for a job, and succeeds only if the job completes. A job that outlasts the deadline, or is waiting for its
+    /// storage, continues in the background.
     pub async fn completion(&self, job: &Job) -> Result<JobInfo, Error> {
         let info = self
             .within(job.settled())
@@ -216,18 +219,19 @@ impl<'a> Call<'a> {
         let (code, state) = match (info.status, &info.error) {
             (JobStatus::Completed, _) => return Ok(info),
             (JobStatus::Cancelled, _) => (ErrorCode::SqlExecutionError, "was cancelled".to_owned()),
-            // What a storage has answered is for administrators.
-            (JobStatus::Retrying, Some((code, _))) if !self.caller.role.is_admin() => {
-                (*code, "waits for its storage and tries again".to_owned())
-            }
+            // Only administrators may see a storage's error response.
+            (JobStatus::Retrying, Some((code, _))) if !self.caller.role.is_admin() => (
+                *code,
+                "is waiting for its storage and will retry".to_owned(),
+            ),
             (_, Some((code, _))) if !self.caller.role.is_admin() => (*code, "failed".to_owned()),
             (JobStatus::Failed, Some((code, cause))) => (*code, format!("failed: {cause}")),
             (JobStatus::Retrying, Some((code, cause))) => {
-                (*code, format!("waits and tries again: {cause}"))
+                (*code, format!("is waiting and will retry: {cause}"))
             }
             _ => (
                 ErrorCode::StatementTimeout,
-                format!("goes on, but {}", self.timeout()),
+                format!("is still running, but {}", self.timeout()),
             ),
         };
         Err(Error::Job {
@@ -237,7 +241,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// The id under which a statement of the request is repeatable, if the request has one.
+    /// Returns the idempotency key for a statement of the request, if the request has an id.
     pub fn request_key(
         &self,
         request: &SqlRequest,
@@ -257,7 +261,7 @@ impl<'a> Call<'a> {
         request.request_id.as_ref().map(make).transpose()
     }
 
-    /// Adds a line to the audit log, with both identities inside EXECUTE AS.
+    /// Writes an audit record. Inside EXECUTE AS USER, the record names both users.
     pub async fn audit(&self, action: &str, target: &str, result: &str) -> Result<(), Error> {
         let record = self.audit_record(action, target, result);
         Ok(self.inner.engine.audit(record).await?)

@@ -1,7 +1,7 @@
-//! CREATE API KEY, DROP API KEY and SHOW API KEYS: for those who manage the key's account.
+//! CREATE API KEY, DROP API KEY and SHOW API KEYS. The caller must be allowed to manage the key's account.
 //!
-//! The answer of CREATE is the only place where a key ever stands. Answers of such statements are not remembered for a
-//! `request_id`.
+//! The response to CREATE API KEY is the only place where the key ever appears. These statements do not store their
+//! responses for a `request_id`.
 
 use kalam_engine::users::NewApiKey;
 use kalam_link_core::{DataType, Value};
@@ -69,7 +69,7 @@ async fn create(
         expires_at.map_or(Value::Null, |end| Value::DateTime(end.0)),
     ];
     Ok(Answer {
-        message: Some(format!("API key '{name}' created: it is shown this once")),
+        message: Some(format!("API key '{name}' created: it is only shown once")),
         ..result::rows(&call.caller.user, result::fields(CREATED), &[row])
     })
 }

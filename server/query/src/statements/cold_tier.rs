@@ -1,4 +1,5 @@
-//! The statements of the cold tier, all of which are for administrators. Those that start a job wait for its end.
+//! The statements for storages, flushes, compactions and jobs. All of them require an administrator. A statement that
+//! starts a job waits for it to finish.
 
 mod storage_check;
 
@@ -95,7 +96,7 @@ fn tables_of(call: &Call<'_>, meant: &Tables) -> Result<Vec<Arc<Table>>, Error> 
     })
 }
 
-/// STORAGE FLUSH and STORAGE COMPACT.
+/// Runs STORAGE FLUSH or STORAGE COMPACT.
 async fn rewrite(call: &Call<'_>, order: Order, meant: &Tables) -> Result<Answer, Error> {
     let job = run_job(call, order, meant).await?;
     let message = Some(job_message(&job, meant));
@@ -117,7 +118,8 @@ async fn rewrite(call: &Call<'_>, order: Order, meant: &Tables) -> Result<Answer
     })
 }
 
-/// Existing clients match these words, take the id from the end, and then poll `system.jobs`.
+/// Returns the result message of a job. Existing clients match these words, take the id from the end, and then poll
+/// `system.jobs`.
 fn job_message(job: &JobInfo, meant: &Tables) -> String {
     let work = match job.kind {
         JobKind::Compact => "compaction",
@@ -151,7 +153,7 @@ async fn run_job(call: &Call<'_>, order: Order, meant: &Tables) -> Result<JobInf
     call.completion(&job).await
 }
 
-/// Unlike a filter on `system.manifest`, it looks at no other table.
+/// Runs SHOW MANIFEST. Unlike a filter on `system.manifest`, it only reads the named tables.
 async fn show_manifest(call: &Call<'_>, meant: &Tables) -> Result<Answer, Error> {
     let mut pages = manifest::Pages::new(call.inner.engine.snapshot(), tables_of(call, meant)?);
     let (mut encoded, mut count) = (Vec::new(), 0);

@@ -1,6 +1,6 @@
-//! Statements that change or show what exists: namespaces, tables, indexes, policies, views, storages.
+//! Statements that change or show the catalog: namespaces, tables, indexes, policies, views and storages.
 //!
-//! Rights come first, before anything is looked up, so that a refusal says nothing about what exists.
+//! Permissions are checked before any lookup, so that a permission error does not reveal which objects exist.
 
 pub(crate) mod alter_table;
 mod column_definition;

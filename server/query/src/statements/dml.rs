@@ -1,8 +1,14 @@
-//! INSERT, UPDATE and DELETE: from a statement, or the statements of a transaction, to one conditional command (I10).
+//! Turns an INSERT, UPDATE or DELETE, or all statements of a transaction, into one conditional command (I10).
 //!
-//! A try evaluates all statements into a [`Work`], takes the locks of the keys on which the result depends, checks that
-//! their versions are still those that were read, and has the engine order the command. What another writer changed
-//! meanwhile costs another try, which then runs under the locks, so that honest writers of a hot key meet no conflict.
+//! Each attempt has four steps:
+//!
+//! 1. Evaluate all statements into a [`WriteSet`].
+//! 2. Lock the keys that the result depends on.
+//! 3. Check that those rows still have the versions that were read.
+//! 4. Propose the command to the engine.
+//!
+//! A concurrent change causes a retry, which keeps the locks. Writers of a frequently updated key therefore take turns,
+//! and do not fail with a conflict.
 
 mod insert;
 mod update_delete;
@@ -31,27 +37,28 @@ use crate::request::idempotency::{RequestKey, WriteAnswer};
 use crate::request::statement_env::Call;
 use crate::write_set::{Budget, Carried, Extent, Guard, Sealed, Ticket, Work};
 
-/// Tries of a write whose rows others change at the same time. Under locks the second try succeeds unless the set of
-/// rows changes too.
+/// The maximum number of attempts for a write whose rows change concurrently. The second attempt holds the locks, so it
+/// succeeds unless the set of affected rows changes too.
 const TRIES_MAX: u32 = 32;
 
-/// Tries without a pause; later ones wait for a schema change or another statement to get through.
+/// The number of attempts without a pause. Later attempts wait, so that a schema change or another statement can
+/// finish.
 const HASTY_TRIES: u32 = 4;
 
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// How long a statement may look for its rows while it holds locks, the first time: others wait for them, and one that
-/// changes many rows holds all there are.
+/// The time that a statement may spend finding its rows under locks before it releases them, which it does only once.
+/// Other writers wait for these locks, and a statement that changes many rows holds all lock stripes.
 const HELD_MAX: Duration = Duration::from_secs(1);
 
-/// One statement of a unit of work, with its caller.
+/// One statement of an atomic write, with its environment.
 pub(crate) struct Step<'a> {
     pub call: Call<'a>,
     pub prepared: &'a Prepared,
     pub statement: &'a Statement,
 }
 
-/// The answer of a step, before the numbers of its rows are known.
+/// The result of a step, before its rows have sequence numbers.
 pub(crate) struct Draft {
     verb: &'static str,
     schema: Vec<kalam_link_core::Field>,
@@ -61,7 +68,7 @@ pub(crate) struct Draft {
     message: Option<String>,
 }
 
-/// How many holes a row has that was appended last.
+/// The number of sequence number placeholders in the most recently appended row.
 #[derive(Clone, Copy)]
 pub(crate) struct Mark(usize);
 
@@ -77,7 +84,7 @@ impl Draft {
         }
     }
 
-    /// A finished answer, of a step that only reads.
+    /// Wraps the finished result of a step that only reads.
     pub fn of_answer(answer: Answer) -> Self {
         let rows = answer.rows.map_or_else(Vec::new, |rows| {
             let text = rows.get();
@@ -93,7 +100,8 @@ impl Draft {
         }
     }
 
-    /// Encodes a row for RETURNING. Comes before the write of the row, so that an error leaves nothing written.
+    /// Encodes a row for RETURNING. Call it before adding the row to the write set, so that an error leaves nothing
+    /// written.
     pub fn append(
         &mut self,
         returning: &Output,
@@ -113,7 +121,7 @@ impl Draft {
         Ok(Mark(holes))
     }
 
-    /// Counts the row that was appended last.
+    /// Counts the most recently appended row, and links its placeholders to the pending row.
     pub fn count(&mut self, mark: Mark, ticket: Ticket) {
         self.row_count += 1;
         self.holes.extend(std::iter::repeat_n(ticket, mark.0));
@@ -139,7 +147,7 @@ impl Draft {
     }
 }
 
-/// Runs one statement that writes.
+/// Runs a single write statement.
 pub(crate) async fn run_one(
     call: &Call<'_>,
     prepared: &Prepared,
@@ -154,10 +162,10 @@ pub(crate) async fn run_one(
     let mut answers = run(&steps, Extent::OneStatement, key).await?;
     answers
         .pop()
-        .ok_or_else(|| Error::internal("a write without answer"))
+        .ok_or_else(|| Error::internal("a write returned no result"))
 }
 
-/// Runs the steps as one unit: all of their writes happen or none.
+/// Runs the steps atomically.
 pub(crate) async fn run(
     steps: &[Step<'_>],
     extent: Extent,
@@ -187,7 +195,7 @@ pub(crate) async fn run(
         let (mut work, evaluated) = evaluate_under(&mut locks, steps, extent).await;
         let drafts = match evaluated {
             Ok(drafts) => drafts,
-            // The first try of the same request may have been written meanwhile.
+            // An earlier attempt of the same request may have committed in the meantime.
             Err(error) => match key.map(|key| key.stored(&engine.snapshot(), slot)) {
                 Some(Ok(Some((first_seq, answers)))) => return Ok(finish(answers, first_seq)),
                 _ => return Err(error),
@@ -215,17 +223,22 @@ pub(crate) async fn run(
                 return Ok(finish(WriteAnswer::decode_all(&answer)?, outcome.first_seq));
             }
             Applied::Rejected(Rejection::Stale) => carried = Carried::All,
-            // Another writer was faster than ON CONFLICT; the next try finds its row.
+            // A concurrent write inserted the conflicting row first. The next attempt finds it, and ON CONFLICT handles
+            // it.
             Applied::Rejected(Rejection::DuplicateValues { index, .. })
                 if arbiters.contains(&index) && attempt + 1 < TRIES_MAX => {}
             Applied::Rejected(rejection) => again(rejection, call, key, conditional)?,
-            _ => return Err(Error::internal("a write was answered as DDL")),
+            _ => {
+                return Err(Error::internal(
+                    "a write returned the result of a DDL command",
+                ));
+            }
         }
     }
     Err(Error::Conflict)
 }
 
-/// Runs the steps and writes nothing: ROLLBACK.
+/// Runs the steps and discards their writes, for a transaction that ends with ROLLBACK.
 pub(crate) async fn rehearse(steps: &[Step<'_>]) -> Result<Vec<Answer>, Error> {
     let Some(first) = steps.first() else {
         return Ok(Vec::new());
@@ -256,7 +269,8 @@ fn finish(answers: Vec<WriteAnswer>, first_seq: SeqId) -> Vec<Answer> {
         .collect()
 }
 
-/// Has the engine order the writes. The gates keep ALTER from judging rows while these are on their way.
+/// Proposes the writes to the engine. It holds each table's gate, so that ALTER TABLE cannot check the existing rows
+/// while these writes are in flight.
 async fn propose(
     call: &Call<'_>,
     sealed: Sealed,
@@ -279,12 +293,12 @@ async fn propose(
     });
     let request = key.map(|(key, slot)| key.record(slot, answers));
     let command = WriteCommand {
-        // Not that of the statement, which may have waited or read for longer than a row of a STREAM table lives.
+        // Use the current time, because the statement may have waited or read for longer than a STREAM table's TTL.
         time: Timestamp::now(),
         writes: sealed.writes,
         request,
     };
-    // No deadline here: what the engine has taken is answered as it ends.
+    // No deadline applies here. Once the engine has accepted a write, the client must receive its real outcome.
     let write = async {
         Ok::<_, Error>(match presence {
             Some(presence) => Arc::clone(presence).write(command).await?,
@@ -299,7 +313,7 @@ async fn propose(
     Ok(applied)
 }
 
-/// `Ok` if another try may succeed.
+/// Returns `Ok` if a retry may succeed after this rejection, and the client's error otherwise.
 fn again(
     rejection: Rejection,
     call: &Call<'_>,
@@ -308,7 +322,7 @@ fn again(
 ) -> Result<(), Error> {
     match rejection {
         Rejection::SchemaChanged { .. } | Rejection::NoSuchTable { .. } => Ok(()),
-        // A plain INSERT was faster than ON CONFLICT; the next try finds its row.
+        // A concurrent plain INSERT added the key first. The next attempt finds its row, and ON CONFLICT handles it.
         Rejection::DuplicateKey { .. } if conditional => Ok(()),
         Rejection::DuplicateKey { table, mutation } => {
             let catalog = call.inner.engine.catalog();
@@ -337,7 +351,8 @@ fn again(
     }
 }
 
-/// Fixes what the steps read. A plain INSERT by itself reads nothing: whether its keys are free is found out by apply.
+/// Creates the write set and pins its read view. A plain INSERT outside a transaction needs no view, because `apply`
+/// checks for duplicate keys.
 fn begin(call: &Call<'_>, steps: &[Step<'_>], extent: Extent) -> Work {
     let is_plain = |step: &Step<'_>| match step.statement {
         Statement::Insert(insert) => insert.conflict.is_none(),
@@ -348,8 +363,8 @@ fn begin(call: &Call<'_>, steps: &[Step<'_>], extent: Extent) -> Work {
     Work::new(extent, moment, call.inner.limits.command_bytes_max)
 }
 
-/// Runs every step. If that takes long under locks they are let go, and it begins anew. Once: a slow statement on a busy row
-/// gets through only under them.
+/// Evaluates all steps. If that takes too long while locks are held, releases the locks and starts again. This happens
+/// only once, because a slow statement on a frequently updated row can only succeed under the locks.
 async fn evaluate_under(
     locks: &mut Locks,
     steps: &[Step<'_>],
@@ -370,7 +385,7 @@ async fn evaluate_under(
     (work, drafts)
 }
 
-/// Runs every step into `work`.
+/// Evaluates all steps into the write set.
 async fn evaluate(steps: &[Step<'_>], work: &mut Work) -> Result<Vec<Draft>, Error> {
     let mut drafts = Vec::with_capacity(steps.len());
     let Some(mut room) = steps.first().map(|step| step.call.room) else {
@@ -414,7 +429,7 @@ async fn evaluate_step(step: &Step<'_>, work: &mut Work) -> Result<Draft, Error>
         (Form::Delete(plan), Statement::Delete(statement)) => {
             update_delete::delete(call, statement, &table, plan, work, id).await
         }
-        _ => Err(Error::internal("a plan of another statement")),
+        _ => Err(Error::internal("the plan does not match its statement")),
     }
 }
 
@@ -423,11 +438,11 @@ fn compile(statement: &Statement, table: &Arc<Table>) -> Result<Plan, Error> {
         Statement::Insert(insert) => single_table_plan::insert(insert, table),
         Statement::Update(update) => single_table_plan::update(update, table),
         Statement::Delete(delete) => single_table_plan::delete(delete, table),
-        _ => Err(Error::internal("a statement that does not write")),
+        _ => Err(Error::internal("expected a write statement")),
     }
 }
 
-/// The table that a statement writes.
+/// Returns the table that a statement writes, or `None` if it is not a write.
 pub(crate) fn table_of(statement: &Statement) -> Option<&TableRef> {
     match statement {
         Statement::Insert(insert) => Some(&insert.table),
@@ -437,7 +452,7 @@ pub(crate) fn table_of(statement: &Statement) -> Option<&TableRef> {
     }
 }
 
-/// The table that a step writes and the slice of it that its caller owns.
+/// Returns the table that a step writes, and the caller's scope in it.
 fn target(step: &Step<'_>, reference: &TableRef) -> Result<(Arc<Table>, Scope), Error> {
     let call = &step.call;
     let catalog = call.catalog();
@@ -454,7 +469,7 @@ fn target(step: &Step<'_>, reference: &TableRef) -> Result<(Arc<Table>, Scope), 
     Ok((Arc::clone(table), scope))
 }
 
-/// The slot of the first write: there the answer of a repeatable request is kept.
+/// Returns the slot of the first write, which is where the response to an idempotent request is stored.
 fn first_slot(steps: &[Step<'_>], extent: Extent) -> Result<Slot, Error> {
     for (index, step) in steps.iter().enumerate() {
         if let Some(reference) = table_of(step.statement) {
@@ -484,12 +499,12 @@ fn key_for_socket(steps: &[Step<'_>], key: Option<&RequestKey>) -> Option<Reques
     (inserts && writes_only_presence()).then(|| key.for_socket(presence.id()))
 }
 
-/// Locks of keys that one unit of work holds.
+/// The key locks that a statement or transaction holds.
 #[derive(Default)]
 struct Locks {
     held: Option<KeyGuard>,
     keys: BTreeMap<Slice, Vec<RowKey>>,
-    /// Whether a try took too long under them.
+    /// Whether the locks were already released once because an attempt took too long.
     were_let_go: bool,
 }
 
@@ -503,8 +518,8 @@ impl Locks {
             })
     }
 
-    /// Takes these keys beside those that are held. Lets go of all first: a second call while a guard is held can
-    /// deadlock.
+    /// Locks these keys in addition to those already held. It releases all locks first, because locking more keys while
+    /// holding some can deadlock.
     async fn extend(&mut self, call: &Call<'_>, guards: &[Guard]) -> Result<(), Error> {
         self.held = None;
         for guard in guards {
@@ -517,7 +532,7 @@ impl Locks {
             keys.sort_unstable();
             keys.dedup();
         }
-        // A list rather than a chain of closures, which would keep the statement's future from being `Send`.
+        // Build a list, because a chain of closures would prevent the statement's future from being `Send`.
         let mut all = Vec::new();
         for (slice, keys) in &self.keys {
             for key in keys {
@@ -529,17 +544,17 @@ impl Locks {
     }
 }
 
-/// Values that a scan computed for SET, in the order of the assignments.
+/// The SET values that a scan computed, in the order of the assignments.
 #[derive(Clone, Copy)]
 pub(crate) enum Planned<'a> {
     None,
-    /// For the assignments that did not compile.
+    /// Values for the assignments that need the planner.
     Marked(&'a [Value]),
-    /// For every assignment of an expression.
+    /// Values for all assignments except those of DEFAULT.
     All(&'a [Value]),
 }
 
-/// The row after SET.
+/// Applies a SET list and returns the new row.
 pub(crate) fn assigned(
     call: &Call<'_>,
     table: &Table,
@@ -567,7 +582,7 @@ pub(crate) fn assigned(
             Source::Expr(expr) if !all => expr.assign(values, &context, column)?,
             Source::Expr(_) | Source::Planned => match computed.next() {
                 Some(value) => coerce_computed(value.clone(), column)?,
-                None => return Err(Error::internal("a scan gave too few values")),
+                None => return Err(Error::internal("a scan returned too few values")),
             },
         };
         if value.is_null() && !column.nullable {

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::output::result::Answer;
 use crate::request::statement_env::Call;
 
-/// A query that the caller cannot see is reported as not found.
+/// Cancels a query. A query that the caller cannot see is reported as not found.
 pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
     let visible = call.inner.planner.queries().visible_to(call.caller);
     let query = visible

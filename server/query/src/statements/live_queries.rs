@@ -1,7 +1,7 @@
 //! SUBSCRIBE TO, KILL LIVE QUERY and KILL SESSION.
 //!
-//! Rows of a subscription go over the WebSocket only: SUBSCRIBE TO checks that the caller may have it and answers what a
-//! client sends there.
+//! A subscription's rows are only delivered over the WebSocket. SUBSCRIBE TO checks that the caller may subscribe, and
+//! returns the message that the client must send there.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::output::result::{self, Answer};
 use crate::request::statement_env::Call;
 use crate::system;
 
-/// Where the server takes WebSockets.
+/// The path of the WebSocket endpoint.
 const PATH: &str = "/v1/ws";
 
-/// Gives the message that begins the subscription.
+/// Validates a subscription and returns the message that starts it.
 pub(crate) fn subscribe(call: &Call<'_>, subscription: &Subscription) -> Result<Answer, Error> {
     let table = subscribed_table(call, subscription)?;
     let mut params = call.params.to_vec();
@@ -82,8 +82,8 @@ fn subscribed_table(call: &Call<'_>, subscription: &Subscription) -> Result<Arc<
     table_lookup::visible_table(&catalog, call.caller, &call.namespace, reference)
 }
 
-/// Everybody ends their own subscriptions, administrators those of all. One that the caller does not see in
-/// `system.live` is as good as none.
+/// Closes a subscription. Users may close their own subscriptions, and administrators any. A subscription that the
+/// caller cannot see in `system.live` is reported as not found.
 pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
     let not_found = || Error::LiveQueryNotFound { id: id.to_owned() };
     let owner = system::live::visible(&call.inner.engine, call.caller)?
@@ -107,7 +107,7 @@ pub(crate) async fn kill(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
     Ok(call.message(format!("Live query killed: {id}")))
 }
 
-/// Closes a socket that the caller sees in `system.sessions`. Its client may connect again.
+/// Closes a socket that the caller can see in `system.sessions`. Its client may reconnect.
 pub(crate) async fn kill_session(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
     let engine = &call.inner.engine;
     let session = system::sessions::visible(engine, call.caller)

@@ -1,4 +1,4 @@
-//! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY: every account keeps its own.
+//! SAVE QUERY, DROP SAVED QUERY and CLEAR QUERY HISTORY. Each account has its own saved queries and history.
 
 use kalam_model::{QueryList, SavedQuery};
 use kalam_sql::saved_query::SavedQueryStatement;

@@ -1,4 +1,4 @@
-//! The statements about topics. Administrators make and change them; services consume them.
+//! The statements for topics. Administrators create and alter topics, and services consume them.
 
 use std::sync::Arc;
 
@@ -17,10 +17,11 @@ use crate::output::result::{self, Answer};
 use crate::request::statement_env::Call;
 use crate::system::{natural, topics};
 
-/// Tries when others alter the same topic at the same time.
+/// The maximum number of attempts when the topic is altered concurrently.
 const TRIES_MAX: u32 = 8;
 
-/// Not an error, because a worker stops on errors, and it should survive DROP GROUP.
+/// The message for a stale acknowledgement. It is not an error, because a worker stops on errors and should survive
+/// DROP GROUP.
 const STALE_ACK: &str =
     "Ignored offsets that were not delivered since the topic or group was last dropped";
 
@@ -38,7 +39,8 @@ const MESSAGE_COLUMNS: &[(&str, DataType)] = &[
     ("incarnation", DataType::BigInt),
 ];
 
-/// Rights come first, so that a refusal says nothing about what exists.
+/// Runs a topic statement. Permissions are checked first, so that a permission error does not reveal which topics
+/// exist.
 pub(crate) async fn run(call: &Call<'_>, statement: &TopicStatement) -> Result<Answer, Error> {
     use TopicStatement as S;
     if !matches!(statement, S::Show | S::Consume { .. } | S::Report { .. }) {
@@ -85,7 +87,7 @@ pub(crate) async fn run(call: &Call<'_>, statement: &TopicStatement) -> Result<A
     }
 }
 
-/// Whether the statement takes long when the server has nothing to do.
+/// Returns whether the statement is a long poll, which can take a long time on an idle server.
 pub(crate) fn waits(statement: &Statement) -> bool {
     match statement {
         Statement::Topic(topic) => {
@@ -154,7 +156,8 @@ async fn try_to_alter(call: &Call<'_>, def: &TopicDef, change: &AlterTopic) -> R
     let keeps_longer = next.retention_hours > def.retention_hours;
     engine.put_topic(next).await?;
     if keeps_longer {
-        // What has expired does not come back: groups have passed over it.
+        // Remove the expired messages, so that a longer retention does not bring back messages that consumer groups
+        // have already skipped.
         engine.expire_messages(def).await?;
     }
     Ok(())
@@ -252,6 +255,7 @@ fn row(topic: &str, delivery: Delivery) -> Vec<Value> {
     ]
 }
 
+/// Runs a statement that acknowledges or nacks messages, or extends their lease.
 async fn tell(
     call: &Call<'_>,
     def: &TopicDef,
@@ -267,8 +271,8 @@ async fn tell(
     {
         Reported::Acknowledged => ("Acknowledged".to_owned(), 0),
         Reported::Stale => (STALE_ACK.to_owned(), 0),
-        Reported::Returned(had) => (format!("Gave back {had} message(s)"), had),
-        Reported::Kept(had) => (format!("Kept {had} message(s)"), had),
+        Reported::Returned(had) => (format!("Returned {had} message(s) for redelivery"), had),
+        Reported::Kept(had) => (format!("Extended the lease of {had} message(s)"), had),
     };
     let mut answer = call.message(message);
     answer.row_count = had as u64;
@@ -277,6 +281,6 @@ async fn tell(
 
 fn existing(call: &Call<'_>, topic: &TableRef) -> Result<Arc<TopicDef>, Error> {
     let id = table_lookup::table_id(&call.namespace, topic)
-        .ok_or_else(|| Error::internal("the parser let a malformed name pass"))?;
+        .ok_or_else(|| Error::internal("the parser accepted a malformed name"))?;
     Ok(call.inner.engine.topic(&id)?)
 }

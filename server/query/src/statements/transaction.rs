@@ -1,7 +1,7 @@
-//! BEGIN … COMMIT inside one request: one command, so all of its writes happen or none (I3).
+//! Runs BEGIN … COMMIT within one request. The transaction becomes one command, so it is atomic (I3).
 //!
-//! The statements are evaluated one after the other against one snapshot and what the earlier ones wrote. A query that
-//! the planner would have to run over rows that the transaction has written is refused.
+//! The statements are evaluated in order against one snapshot plus the transaction's earlier writes. The planner cannot
+//! see those writes, so a query that would need the planner to read them is rejected.
 
 use kalam_link_core::http::SqlRequest;
 use kalam_model::{Caller, Purpose};
@@ -19,17 +19,17 @@ use crate::request::statement_env::Call;
 use crate::write_set::policy_checks::Required;
 use crate::write_set::{Extent, Work};
 
-/// Most statements between BEGIN and COMMIT.
+/// The maximum number of statements between BEGIN and COMMIT.
 const STATEMENTS_MAX: usize = 1_000;
 
-/// How a transaction ends.
+/// The statement that ends a transaction.
 enum End {
     Commit,
     Rollback,
 }
 
-/// Runs the transaction that begins at `begin`; gives the index after its end. Of a transaction that fails no result is
-/// answered: nothing of it happened.
+/// Runs the transaction that starts at index `begin`, and returns the index after its last statement. A failed
+/// transaction adds no results, because none of its statements took effect.
 pub(crate) async fn run(
     call: &mut Call<'_>,
     script: &[Prepared],
@@ -93,7 +93,7 @@ pub(crate) async fn run(
     Ok(end + 1)
 }
 
-/// Where the transaction ends.
+/// Returns the index and kind of the statement that ends the transaction.
 fn find_end(script: &[Prepared], begin: usize) -> Result<(usize, End), Error> {
     for (index, prepared) in script.iter().enumerate().skip(begin + 1) {
         match prepared.parsed.statement {
@@ -118,7 +118,7 @@ fn numbered(error: Error, index: usize) -> Error {
     }
 }
 
-/// [`of_step`] counted from the first step; here is where that stands in the request.
+/// Converts the statement number in an error from a position in the transaction to a position in the request.
 fn shifted(error: Error, offset: usize) -> Error {
     match error {
         Error::Statement { statement, source } => Error::Statement {
@@ -129,7 +129,7 @@ fn shifted(error: Error, offset: usize) -> Error {
     }
 }
 
-/// Inside a transaction an error says which statement it comes from.
+/// Adds the step's number to an error that occurred inside a transaction.
 pub(crate) fn of_step(error: Error, extent: Extent, index: usize) -> Error {
     match extent {
         Extent::OneStatement => error,
@@ -148,12 +148,14 @@ fn check_kind(statement: &Statement) -> Result<(), Error> {
         Statement::Unsupported { what } => Err(Error::unsupported(what.clone())),
         _ => Err(Error::Unsupported {
             what: "this statement inside a transaction".to_owned(),
-            hint: Some("BEGIN … COMMIT holds SELECT, INSERT, UPDATE and DELETE".to_owned()),
+            hint: Some(
+                "BEGIN … COMMIT can only contain SELECT, INSERT, UPDATE and DELETE".to_owned(),
+            ),
         }),
     }
 }
 
-/// A step that only reads.
+/// Evaluates a step that only reads.
 pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Error> {
     let call = &step.call;
     let query = match step.statement {
@@ -186,7 +188,8 @@ pub(crate) async fn read(step: &Step<'_>, work: &mut Work) -> Result<Draft, Erro
         .map(Draft::of_answer)
 }
 
-/// A statement that writes may read too: the source of INSERT, subqueries anywhere.
+/// Applies [`require_unwritten`] to everything that a write statement reads: the source of an INSERT, and any
+/// subqueries.
 pub(crate) fn require_unwritten_sources(step: &Step<'_>, work: &Work) -> Result<(), Error> {
     let call = &step.call;
     let cell = |cell: &Cell| match cell {
@@ -211,8 +214,8 @@ pub(crate) fn require_unwritten_sources(step: &Step<'_>, work: &Work) -> Result<
     }
 }
 
-/// A query over rows that the transaction has written would not see them. Views are refused as well, but for those that
-/// the caller may not know of (I8).
+/// Rejects a query on a table that the transaction has written, because the query would not see those writes. Queries
+/// on views are rejected too, unless the view is hidden from the caller (I8).
 fn require_unwritten(
     call: &Call<'_>,
     query: &impl kalam_sql::ast::Visit,
@@ -234,7 +237,7 @@ fn require_unwritten(
             .is_some_and(|view| visibility::sees_view(&catalog, call.caller, view));
         if written || is_view {
             return Err(Error::unsupported(format!(
-                "reading `{id}` by other than a key after writing in the same transaction"
+                "reading `{id}` other than by primary key after writing in the same transaction"
             )));
         }
     }

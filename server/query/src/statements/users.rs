@@ -1,7 +1,7 @@
 //! CREATE, ALTER, DROP and RESTORE USER, and EXECUTE AS USER.
 //!
-//! Only dba and system manage accounts, and nobody one of a higher role than their own: neither by making it nor by
-//! taking it over.
+//! Only the `dba` and `system` roles manage accounts. To prevent privilege escalation, a caller can neither create nor
+//! modify an account with a higher role than their own.
 
 use std::sync::Arc;
 
@@ -96,7 +96,8 @@ pub(crate) async fn restore(call: &Call<'_>, user: &str) -> Result<Answer, Error
     Ok(call.message(format!("User '{id}' restored")))
 }
 
-/// The caller inside EXECUTE AS USER and the statement there; the statement itself without one.
+/// Unwraps EXECUTE AS USER and audits it. Returns the impersonated caller and the inner statement. Any other statement
+/// is returned unchanged, with `None`.
 pub(crate) async fn acting<'s>(
     call: &Call<'_>,
     statement: &'s Statement,
@@ -109,8 +110,8 @@ pub(crate) async fn acting<'s>(
     Ok((Some(acting), statement))
 }
 
-/// The caller as this user, and the line that the audit log must get. Whoever may not act as anybody learns nothing
-/// about the account.
+/// Returns a caller that impersonates `user`, and the audit record that must be written. A caller who may not
+/// impersonate anyone learns nothing about the account.
 pub(crate) async fn act_as(call: &Call<'_>, user: &str) -> Result<(Caller, DueAudit), Error> {
     let denied = || Error::PermissionDenied {
         action: format!("execute as user '{user}'"),
@@ -125,7 +126,7 @@ pub(crate) async fn act_as(call: &Call<'_>, user: &str) -> Result<(Caller, DueAu
             name: user.to_owned(),
         });
     }
-    // To others a missing account and one that is out of reach give the same answer.
+    // Non-administrators get the same error for a missing account and for one that they may not impersonate.
     let Some(account) = account.filter(|account| call.caller.may_impersonate(account)) else {
         call.audit("EXECUTE_AS", user, "denied").await?;
         return Err(denied());
@@ -163,7 +164,7 @@ fn existing(call: &Call<'_>, name: &str) -> Result<UserId, Error> {
     managed(call, name).map(|record| record.id.clone())
 }
 
-/// An account that is not deleted and that the caller may manage.
+/// Returns the account if it is not deleted and the caller may manage it.
 pub(crate) fn managed(call: &Call<'_>, name: &str) -> Result<Arc<UserRecord>, Error> {
     let id = user_id(name)?;
     let record = call
@@ -178,7 +179,7 @@ pub(crate) fn managed(call: &Call<'_>, name: &str) -> Result<Arc<UserRecord>, Er
     Ok(record)
 }
 
-/// A name that no account can have is that of a missing one.
+/// Parses a user name. An invalid name is reported as a missing user.
 pub(crate) fn user_id(name: &str) -> Result<UserId, Error> {
     UserId::new(name).ok_or_else(|| Error::UserNotFound {
         name: name.to_owned(),
@@ -187,6 +188,6 @@ pub(crate) fn user_id(name: &str) -> Result<UserId, Error> {
 
 fn new_user_id(name: &str) -> Result<UserId, Error> {
     UserId::new(name).ok_or_else(|| {
-        Error::definition(name, "a user name has 1 to 128 bytes, no control characters or slashes and no white space at an end")
+        Error::definition(name, "a user name must have 1 to 128 bytes, no control characters or slashes, and no leading or trailing whitespace")
     })
 }

@@ -1,4 +1,4 @@
-//! `system.api_keys`, whose rows SHOW API KEYS has too: without the keys and their hashes.
+//! `system.api_keys` and the rows of SHOW API KEYS. Neither includes the keys or their hashes.
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::Timestamp;
@@ -24,7 +24,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(|world| rows(&world.snapshot, world.now)),
 };
 
-/// In order of name.
+/// Returns one row per API key, sorted by name.
 pub(crate) fn rows(snapshot: &Snapshot, now: Timestamp) -> Result<Vec<Vec<Value>>, Error> {
     let mut keys = meta::API_KEYS.all(snapshot)?;
     keys.sort_by(|one, other| one.name.cmp(&other.name));

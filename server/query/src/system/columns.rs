@@ -1,4 +1,4 @@
-//! `system.columns`: the columns of every table as it stands; older versions are in `system.table_schemas`.
+//! `system.columns`: the current columns of every table. Older versions are in `system.table_schemas`.
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::ColumnDef;
@@ -51,7 +51,7 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     Ok(rows)
 }
 
-/// The type as SQL writes it.
+/// Returns the SQL name of the column's type, including its length.
 pub(super) fn type_text(column: &ColumnDef) -> String {
     match column.max_chars {
         Some(chars) => format!("VARCHAR({chars})"),

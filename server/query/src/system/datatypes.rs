@@ -1,4 +1,4 @@
-//! `system.datatypes`: the types of columns.
+//! `system.datatypes`: the supported column types.
 
 use kalam_link_core::{DataType, Value};
 use kalam_store::arrow_types::arrow_type;
@@ -19,7 +19,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-/// DECIMAL and EMBEDDING stand here with an example of their arguments.
+/// Each type with its SQL name and description. DECIMAL and EMBEDDING use example arguments.
 const TYPES: [(DataType, &str, &str); 16] = [
     (DataType::Boolean, "BOOLEAN", "true or false"),
     (DataType::SmallInt, "SMALLINT", "16-bit integer"),
@@ -48,7 +48,7 @@ const TYPES: [(DataType, &str, &str); 16] = [
     ),
     (DataType::Date, "DATE", "days since 1970"),
     (DataType::Time, "TIME", "microseconds since midnight"),
-    (DataType::Json, "JSON", "JSON text, checked"),
+    (DataType::Json, "JSON", "validated JSON text"),
     (DataType::Bytes, "BYTES", "bytes"),
     (DataType::Uuid, "UUID", "UUID of any version"),
     (

@@ -1,4 +1,4 @@
-//! `system.indexes`, whose rows SHOW INDEXES has too.
+//! `system.indexes` and the rows of SHOW INDEXES.
 
 use kalam_engine::{Catalog, Table};
 use kalam_link_core::{DataType, Value};

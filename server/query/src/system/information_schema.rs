@@ -1,4 +1,4 @@
-//! `information_schema`: tables, views and columns that the caller may see, in the form of the SQL standard.
+//! `information_schema`: the tables, views and columns that the caller may see, in the format of the SQL standard.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::{INFORMATION_SCHEMA, Rows, ServerTable, count, number, optional_text,
 use crate::error::Error;
 use crate::output::json_encoding;
 
-/// The one catalog.
+/// The name of the only catalog.
 const CATALOG: &str = "kalamdb";
 
 pub(super) const TABLES: ServerTable = ServerTable {
@@ -54,7 +54,7 @@ pub(super) const COLUMNS: ServerTable = ServerTable {
     rows: Rows::All(columns),
 };
 
-/// Namespace, name and kind of everything that the caller sees.
+/// Returns the namespace, name and type of every table and view that the caller may see.
 fn visible_tables(world: &SystemContext<'_>) -> Vec<(String, String, &'static str)> {
     let caller = world.caller;
     let tables = world
@@ -122,7 +122,7 @@ fn columns(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         if !(world.sees_view)(view) {
             continue;
         }
-        // A view whose tables have changed has no columns that could be shown.
+        // Skip a view that a schema change has broken, because its columns cannot be determined.
         let Ok(schema) = (world.view_schema)(view) else {
             continue;
         };
@@ -144,7 +144,7 @@ fn columns(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
     Ok(rows)
 }
 
-/// A column of anything.
+/// A column of a table, view or system table.
 struct Described<'a> {
     namespace: &'a str,
     table: &'a str,
@@ -158,7 +158,7 @@ struct Described<'a> {
 }
 
 impl<'a> Described<'a> {
-    /// A column of which nothing but the type is known.
+    /// Describes a column for which only the name and type are known.
     fn bare(
         namespace: &'a str,
         table: &'a str,

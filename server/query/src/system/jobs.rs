@@ -1,4 +1,4 @@
-//! `system.jobs`: the flushes, compactions, checks and index jobs of this run.
+//! `system.jobs`: the flushes, compactions, storage checks and index jobs since the server started.
 
 use kalam_engine::{JobInfo, JobKind, JobStatus};
 use kalam_link_core::{DataType, Value};
@@ -40,7 +40,7 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .collect())
 }
 
-/// What a storage has answered is for administrators; a service sees the code.
+/// Returns the row for a job. Only administrators see a storage's error response, and services see the error code.
 fn row(job: JobInfo, world: &SystemContext<'_>) -> Vec<Value> {
     let node = text(world.engine.snowflakes().node().to_string());
     let damaged: Vec<_> = job.damaged.values().map(|(file, _)| file).collect();

@@ -1,5 +1,7 @@
-//! `system.live` and its other name `system.live_queries`: subscriptions. Administrators see all and users their
-//! own. Services see all except those of other services that deny impersonation, because query text can contain data.
+//! `system.live` and its alias `system.live_queries`: the open subscriptions.
+//!
+//! Administrators see all subscriptions, and users see their own. Services see all except those of other services that
+//! deny impersonation, because query text can contain data.
 
 use kalam_engine::Engine;
 use kalam_engine::live::LiveInfo;
@@ -39,7 +41,7 @@ pub(super) const QUERIES: ServerTable = ServerTable {
     ..TABLE
 };
 
-/// The subscriptions that the caller may know of.
+/// Returns the subscriptions that the caller may see.
 pub(crate) fn visible(engine: &Engine, caller: &Caller) -> Result<Vec<LiveInfo>, Error> {
     if caller.role == Role::User {
         return Ok(engine.live().list_of(&caller.user));

@@ -1,4 +1,4 @@
-//! `system.*` for live queries: which columns tell the rows of each table apart, and how its rows are read.
+//! Makes the `system.*` tables available to live queries, by defining each table's key and reading its rows.
 
 use kalam_engine::live::ServedTable;
 use kalam_link_core::{Role, UserId};
@@ -8,7 +8,7 @@ use super::context::SystemContext;
 use super::{Rows, SYSTEM, TABLES, counted, find};
 use crate::error::Error;
 
-/// The key of each table.
+/// The key columns of each table.
 const KEYS: &[(&str, &[&str])] = &[
     ("api_keys", &["key_id"]),
     ("audit_log", &["audit_id"]),
@@ -40,7 +40,7 @@ const KEYS: &[(&str, &[&str])] = &[
     ("users", &["user_id"]),
 ];
 
-/// Every table of `system` that is the same for all administrators.
+/// Returns the system tables that support live queries: those whose rows are the same for all administrators.
 pub(crate) fn tables() -> impl Iterator<Item = ServedTable> {
     TABLES
         .iter()
@@ -55,13 +55,13 @@ pub(crate) fn tables() -> impl Iterator<Item = ServedTable> {
         })
 }
 
-/// As whom the tables are read: administrators all see the same rows.
+/// Returns the caller that reads the tables. One caller is enough, because all administrators see the same rows.
 pub(crate) fn reader() -> Caller {
-    let user = UserId::new(SYSTEM).expect("a plain word names a user");
+    let user = UserId::new(SYSTEM).expect("`system` is a valid user name");
     Caller::new(user, Role::System)
 }
 
-/// The rows of a table of `system`, as [`reader`] sees them.
+/// Returns the rows of a system table, as [`reader`] sees them.
 pub(crate) fn rows(world: &SystemContext<'_>, name: &str) -> Result<Vec<Row>, Error> {
     let table = find(SYSTEM, name).ok_or_else(|| Error::TableNotFound {
         name: format!("{SYSTEM}.{name}"),

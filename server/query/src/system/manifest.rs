@@ -1,4 +1,4 @@
-//! `system.manifest`: one row for each slice that has segments. It opens no file, and shows no value of any row.
+//! `system.manifest`: one row for each slice that has segments. It opens no segment file and exposes no row data.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ fn open(world: &SystemContext<'_>) -> Open {
     })
 }
 
-/// The rows of some tables.
+/// A cursor over the manifest rows of a list of tables.
 pub(crate) struct Pages {
     snapshot: Snapshot,
     tables: VecDeque<(Census, Arc<Table>)>,

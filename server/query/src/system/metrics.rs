@@ -1,4 +1,4 @@
-//! `system.metrics`: the load of the server, sampled every few seconds.
+//! `system.metrics`: the server's load, sampled every few seconds.
 
 use kalam_link_core::{DataType, Value};
 

@@ -1,4 +1,4 @@
-//! `system.namespaces`.
+//! `system.namespaces`: one row per namespace.
 
 use kalam_link_core::{DataType, Value};
 

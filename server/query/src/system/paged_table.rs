@@ -1,5 +1,5 @@
-//! Tables of the server with any number of rows. They are read page by page while a statement runs, so that none grows
-//! too large to be asked for.
+//! Support for system tables of unbounded size. They are read page by page while the statement runs, so they can be
+//! queried however large they grow.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,16 +21,16 @@ use serde::de::DeserializeOwned;
 use crate::error::Error;
 use crate::output::arrow_conversion;
 
-/// Rows that are read at once.
+/// The number of rows per page.
 const PAGE_ROWS: usize = 1_000;
 
-/// The rows of a table, from the first page to the last.
+/// An iterator over the pages of a table.
 pub(super) type Pages = Box<dyn Iterator<Item = Result<Vec<Vec<Value>>, Error>> + Send>;
 
-/// Begins to read a table, as often as a statement names it.
+/// A function that starts reading a table. It is called once for each reference to the table in a statement.
 pub(super) type Open = Arc<dyn Fn() -> Pages + Send + Sync>;
 
-/// A row for each record that the store has of a kind, in their order.
+/// Returns pages with one row for each record in `space`, in key order.
 pub(super) fn of_records<K: MetaKey + 'static, V: Serialize + DeserializeOwned + 'static>(
     space: &'static Space<K, V>,
     snapshot: &Snapshot,
@@ -46,7 +46,7 @@ pub(super) fn of_records<K: MetaKey + 'static, V: Serialize + DeserializeOwned +
     }))
 }
 
-/// The table for the planner.
+/// Returns a DataFusion table provider that streams the pages.
 pub(super) fn table(fields: Vec<Field>, open: Open) -> Result<Arc<dyn TableProvider>, Error> {
     let (schema, _) = arrow_conversion::batch_of(&fields, &[])?;
     let partition = Partition {
@@ -58,6 +58,7 @@ pub(super) fn table(fields: Vec<Field>, open: Open) -> Result<Arc<dyn TableProvi
     Ok(Arc::new(table.map_err(Error::foreign)?))
 }
 
+/// The single partition of a paged table.
 struct Partition {
     schema: SchemaRef,
     fields: Vec<Field>,

@@ -1,4 +1,4 @@
-//! `system.policies`, whose rows SHOW POLICIES has too.
+//! `system.policies` and the rows of SHOW POLICIES.
 
 use kalam_engine::Catalog;
 use kalam_link_core::{DataType, Value};

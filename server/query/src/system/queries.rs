@@ -1,4 +1,4 @@
-//! `system.queries`. Administrators see all queries, and everybody else their own.
+//! `system.queries`: the running queries. Administrators see all queries, and other users their own.
 
 use kalam_link_core::{DataType, Value};
 

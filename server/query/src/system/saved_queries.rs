@@ -1,4 +1,4 @@
-//! `system.saved_queries` and `system.query_history`: the caller's own, whatever the role.
+//! `system.saved_queries` and `system.query_history`. Every caller sees only their own rows, regardless of role.
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{QueryList, SavedQuery};

@@ -1,4 +1,4 @@
-//! `system.server_logs`: the newest lines that this run has logged.
+//! `system.server_logs`: the most recent log lines since the server started.
 
 use kalam_link_core::{DataType, Value};
 

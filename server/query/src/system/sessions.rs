@@ -1,4 +1,4 @@
-//! `system.sessions`: open connections. Administrators see all, others their own.
+//! `system.sessions`: the open connections. Administrators see all connections, and other users their own.
 
 use kalam_engine::Engine;
 use kalam_engine::live::SessionInfo;

@@ -1,4 +1,4 @@
-//! `system.settings`: how the server is configured, without secrets.
+//! `system.settings`: the server's configuration, without secrets.
 
 use kalam_link_core::{DataType, Value};
 

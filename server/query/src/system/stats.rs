@@ -1,4 +1,4 @@
-//! `system.stats`: what the server holds, as name and value.
+//! `system.stats`: catalog, storage and cache statistics, as name-value pairs.
 
 use kalam_link_core::{DataType, Value};
 use kalam_segment::Files;

@@ -1,4 +1,4 @@
-//! `system.storages`: where cold rows may go. `local` always exists.
+//! `system.storages`: the storages that can hold the cold tier. `local` always exists.
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::{Namespace, StorageDef, StorageKind, TableOptions, Templates};
@@ -56,7 +56,7 @@ fn rows(world: &SystemContext<'_>) -> Result<Vec<Vec<Value>>, Error> {
         .collect())
 }
 
-/// Without the credentials.
+/// Returns the row for a storage, without its credentials.
 fn row(def: StorageDef) -> Vec<Value> {
     let mut config = serde_json::json!(def.config);
     if let Some(keys) = config.as_object_mut() {

@@ -1,4 +1,4 @@
-//! `system.table_schemas` and its other name `system.schemas`: every version of every table.
+//! `system.table_schemas` and its alias `system.schemas`: every schema version of every table.
 
 use kalam_link_core::{DataType, Value};
 

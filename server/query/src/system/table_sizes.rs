@@ -1,4 +1,5 @@
-//! `system.table_sizes`: hot and cold rows of each USER and SHARED table, over all slices. Hot rows are counted one by one.
+//! `system.table_sizes`: the hot and cold tier sizes of each USER and SHARED table, summed over all slices. Hot rows
+//! are counted by scanning them.
 
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ fn open(world: &SystemContext<'_>) -> Open {
     })
 }
 
-/// The count of one table, in steps between which a statement can end.
+/// An incremental count of one table's size. The statement can be cancelled between steps.
 struct Count {
     table: Arc<TableDef>,
     hot: Census,
@@ -74,7 +75,8 @@ impl Count {
         }
     }
 
-    /// No rows while slices are left, then the table's row, then `None`.
+    /// Counts the next page of slices. Returns an empty page while slices remain, then the table's row, and then
+    /// `None`.
     fn step(&mut self, snapshot: &Snapshot) -> Result<Option<Vec<Vec<Value>>>, Error> {
         let Some(mut sizes) = self.sizes.take() else {
             return Ok(None);

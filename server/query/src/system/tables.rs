@@ -1,4 +1,4 @@
-//! `system.tables`: tables as they are now.
+//! `system.tables`: the current definition of each table.
 
 use kalam_link_core::{DataType, Value};
 use kalam_model::TableDef;
@@ -8,7 +8,7 @@ use super::context::SystemContext;
 use super::{Rows, SYSTEM, ServerTable, number, optional_text, text, time};
 use crate::error::Error;
 
-/// Also of `system.schemas`, which has one column more.
+/// Expands to the columns of `system.tables`, plus any extra columns. `system.schemas` adds one.
 macro_rules! table_columns {
     ($($more:expr),*) => {
         &[

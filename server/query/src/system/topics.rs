@@ -1,4 +1,4 @@
-//! `system.topics`: each topic with each of its groups. SHOW TOPICS has its first columns.
+//! `system.topics`: one row per topic and consumer group. SHOW TOPICS returns its leading columns.
 
 use kalam_engine::topics::GroupStatus;
 use kalam_engine::{Catalog, Engine};
@@ -31,7 +31,7 @@ const COLUMNS: &[(&str, DataType)] = &[
 /// The position of `row_id`.
 const ROW_ID: usize = 12;
 
-/// Those before `group_id`.
+/// The columns that describe the topic itself, which come before `group_id`.
 pub(crate) const TOPIC_COLUMNS: &[(&str, DataType)] = COLUMNS.split_at(6).0;
 
 pub(super) const TABLE: ServerTable = ServerTable {
@@ -41,7 +41,7 @@ pub(super) const TABLE: ServerTable = ServerTable {
     rows: Rows::All(rows),
 };
 
-/// With the [`TOPIC_COLUMNS`].
+/// Returns one row per topic, with the [`TOPIC_COLUMNS`].
 pub(crate) fn rows_of_topics(engine: &Engine, catalog: &Catalog) -> Result<Vec<Vec<Value>>, Error> {
     let topics = catalog.topics().all();
     topics

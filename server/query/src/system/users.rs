@@ -1,4 +1,4 @@
-//! `system.users`: accounts, deleted ones included, without their secrets.
+//! `system.users`: all accounts, including deleted ones, without their secrets.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What the policies of a table ask of the rows that a statement reads and writes (I16).
+//! Checks the rows that a write statement reads and writes against the table's policies (I16).
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use super::Work;
 use crate::error::Error;
 use crate::request::statement_env::Call;
 
-/// The permits that a row must have, all of them. Without policies there are none.
+/// The policy filters that a row must satisfy. The list is empty if no policies apply to the caller.
 #[derive(Default)]
 pub(crate) struct Required(Vec<Arc<Permit>>);
 
 impl Required {
-    /// Memberships that the work has written count.
+    /// Builds the filters for `purposes`, taking the write set's pending membership changes into account.
     pub async fn of(
         call: &Call<'_>,
         work: &Work,
@@ -44,7 +44,7 @@ impl Required {
         self.0.iter().all(|permit| permit.admits(&row.0))
     }
 
-    /// For a row that the statement makes or names itself.
+    /// Fails if the policies reject a row that the statement creates or names explicitly.
     pub fn check(&self, table: &Table, row: &Row) -> Result<(), Error> {
         if self.admit(row) {
             return Ok(());
@@ -61,7 +61,8 @@ impl Required {
     }
 }
 
-/// What UPDATE and ON CONFLICT DO UPDATE need. They cannot change a key, so a row that may be read stays so.
+/// The policies for the old and the new row of UPDATE and ON CONFLICT DO UPDATE. The new row needs no read check,
+/// because read policies only use the primary key, which cannot change.
 #[derive(Default)]
 pub(crate) struct UpdateRights {
     pub before: Required,

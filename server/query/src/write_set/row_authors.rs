@@ -1,5 +1,5 @@
-//! Who has made each pending row of a table that is a source of a topic. With EXECUTE AS USER, the statements of one
-//! transaction write to a SHARED table as several users.
+//! Records which user wrote each pending row of a table that is a topic source. With EXECUTE AS USER, the statements of
+//! one transaction can write to a SHARED table as different users.
 
 use kalam_engine::Table;
 use kalam_model::UserId;
@@ -7,23 +7,24 @@ use kalam_model::topic::Author;
 
 use crate::request::statement_env::Call;
 
-/// Of the entries of one slice. Keeps nothing unless a topic may need it.
+/// The authors of one slice's pending rows. Nothing is recorded unless a topic may need it.
 #[derive(Default)]
 pub(crate) struct Authors {
     is_needed: bool,
-    /// Whether a topic is told of updates or deletes.
+    /// Whether a topic captures updates or deletes on the table.
     pub needs_old_rows: bool,
-    /// Of the statement that is being evaluated.
+    /// The user of the statement that is being evaluated.
     current: Option<UserId>,
-    /// Who has touched each entry last.
+    /// The user who last wrote each entry.
     of_entries: Vec<Option<UserId>>,
 }
 
 impl Authors {
-    /// Before a statement writes to the slice.
+    /// Sets the current author. Call it before a statement writes to the slice.
     pub fn begin(&mut self, call: &Call<'_>, table: &Table) {
         let (catalog, number) = (call.catalog(), table.def.number);
-        // A row that is deleted on disconnect needs its author then, and the table may have become a source meanwhile.
+        // A row that is deleted on disconnect needs its author at that time, and the table may have become a topic
+        // source by then.
         if catalog.topics().has_source(number) || table.def.options.deletes_on_disconnect {
             self.is_needed = true;
             self.needs_old_rows = catalog.topics().needs_old_rows(number);
@@ -40,7 +41,7 @@ impl Authors {
         }
     }
 
-    /// As a write names them. `offsets` has something for each entry that has become a mutation.
+    /// Returns the authors in the format of a write command. `offsets` is `Some` for each entry that became a mutation.
     pub fn seal(self, offsets: &[Option<u64>]) -> Vec<Author> {
         let entries = self.of_entries.into_iter().zip(offsets);
         let written = entries.filter(|(_, offset)| offset.is_some()).enumerate();

@@ -190,7 +190,7 @@ async fn check_outage(fault: Fault) {
     assert!(
         refusal(&node, FLUSH, "STORAGE_UNAVAILABLE")
             .await
-            .contains("tries again")
+            .contains("will retry")
     );
 
     bucket.proxy.set(Fault::None);

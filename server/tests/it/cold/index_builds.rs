@@ -30,7 +30,7 @@ async fn i15_a_build_resumes_after_an_outage_of_its_bucket() {
     let second = bucket.segments("user/").remove(1);
     bucket.fail(move |_, key| (key == second).then_some(503));
     let message = refusal(&node, CREATE, "STORAGE_UNAVAILABLE").await;
-    assert!(message.contains("tries again"), "{message}");
+    assert!(message.contains("will retry"), "{message}");
     let meanwhile = [
         "CREATE TABLE other (id INT PRIMARY KEY, n INT)",
         "CREATE INDEX ON other (n)",

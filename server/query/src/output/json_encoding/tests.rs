@@ -17,7 +17,7 @@ fn room(result_bytes_max: u64) -> Room {
     })
 }
 
-/// The cells of one column, and the type that the wire names for it.
+/// Checks the JSON encoding of one column and its wire type.
 fn check(array: impl Array + 'static, cells: &str, data_type: DataType) {
     let array: ArrayRef = Arc::new(array);
     let field = ArrowField::new("c", array.data_type().clone(), true);
@@ -267,7 +267,7 @@ fn each_ndjson_row_is_a_line() {
     assert_eq!(raw_rows(rows).get(), "[[1,\"x\"],[2,\"y\"]]");
 }
 
-/// One text in many columns, which share its memory.
+/// Returns a batch whose columns all share the memory of one string array.
 fn shared(text: &str, rows: usize, columns: usize) -> RecordBatch {
     let texts: ArrayRef = Arc::new(StringArray::from(vec![text; rows]));
     let column = |index| (format!("c{index}"), Arc::clone(&texts));

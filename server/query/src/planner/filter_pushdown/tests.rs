@@ -102,7 +102,7 @@ fn what_leaves_out_no_range_restricts_nothing() {
         col("n").eq(lit(5)).or(col("k").eq(lit(5_i64))),
         col("k").not_eq(lit(5_i64)),
         col("k").gt(lit(ScalarValue::Int64(None))),
-        // Of another type: only DataFusion knows how they compare.
+        // The literal has another type, so only DataFusion knows how the values compare.
         col("k").gt(lit(5.5)),
         col("k").not_between(lit(1_i64), lit(2_i64)),
     ] {

@@ -1,4 +1,4 @@
-//! Shows a table to a view's query with the columns that it had when the view was created, so that the query's text
+//! Presents a table to a view's query with the columns that the table had when the view was created, so that the query
 //! keeps its meaning after ALTER TABLE.
 
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::planner::filter_pushdown::SEQ_COLUMN;
 use crate::planner::table_provider::TableSource;
 
-/// The columns that the query can use, each with its name in the query.
+/// Returns the columns that the query can use, each with its name in the query.
 pub(super) fn columns<'a>(
     table: &'a Table,
     binding: Option<&'a TableBinding>,
@@ -32,7 +32,7 @@ pub(super) fn columns<'a>(
     binding.columns.iter().filter_map(resolve).collect()
 }
 
-/// The names of the primary key's columns in the query. `None` if the query cannot name all of them.
+/// Returns the names that the query uses for the primary key columns, or `None` if it cannot refer to all of them.
 pub(super) fn key_names<'a>(
     table: &'a Table,
     binding: Option<&'a TableBinding>,
@@ -42,7 +42,8 @@ pub(super) fn key_names<'a>(
     table.def.primary_key.iter().copied().map(name_of).collect()
 }
 
-/// The table itself, or a projection of it if its columns have changed since the binding.
+/// Returns a provider for the table itself, or for a projection of it if its columns have changed since the view was
+/// bound.
 pub(super) fn provider(
     table: &Arc<Table>,
     binding: Option<&TableBinding>,
@@ -92,7 +93,7 @@ pub(super) fn check_meaning(
     Ok(())
 }
 
-/// Names the view and the cause in an error of planning the view's query.
+/// Wraps an error from planning the view's query, so that it names the view and the cause.
 pub(super) fn broken_view(catalog: &Catalog, view: &ViewDef, error: Error) -> Error {
     let cause = match &error {
         Error::ColumnNotFound { column, .. } => dropped_columns(catalog, view)

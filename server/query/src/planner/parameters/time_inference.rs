@@ -1,5 +1,6 @@
-//! Parameters that stand for times in places where DataFusion infers no type: `$1::timestamp`, `coalesce($1, day)`,
-//! `$1 BETWEEN first AND last`. A number there is a cell of that time, and its unit is checked.
+//! Infers date and time types for parameters where DataFusion infers no type: `$1::timestamp`, `coalesce($1, day)` and
+//! `$1 BETWEEN first AND last`. A number in such a position is read in that type's wire format, and its unit is
+//! checked.
 
 use std::collections::HashMap;
 use std::iter::once;
@@ -11,7 +12,7 @@ use datafusion::logical_expr::{Cast, Expr, ExprSchemable as _, LogicalPlan, TryC
 use kalam_dialect::{CHOOSE, compares, wire_type_of};
 use kalam_link_core::DataType;
 
-/// The type of each such parameter, by its name.
+/// Returns the inferred date or time type of each such parameter, by parameter name.
 pub(super) fn find(plan: &LogicalPlan) -> Result<HashMap<String, DataType>> {
     let mut found = HashMap::new();
     plan.apply_with_subqueries(|node| {
@@ -47,6 +48,7 @@ fn name(expr: &Expr) -> Option<&str> {
     }
 }
 
+/// Returns the expressions in `whole` that must have the same type.
 fn of_one_type(whole: &Expr) -> Vec<&Expr> {
     match whole {
         Expr::Cast(Cast { expr, .. }) | Expr::TryCast(TryCast { expr, .. }) => vec![whole, expr],

@@ -1,4 +1,4 @@
-//! SNOWFLAKE_ID(), UUID_V7() and ULID(): another value for every row.
+//! `SNOWFLAKE_ID()`, `UUID_V7()` and `ULID()`, which return a new value for every row.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -49,6 +49,7 @@ impl Kind {
     }
 }
 
+/// A volatile function that generates one id per row.
 struct NewId {
     kind: Kind,
     source: Arc<Ids>,

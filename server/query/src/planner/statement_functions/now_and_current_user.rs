@@ -1,4 +1,4 @@
-//! NOW() and CURRENT_USER(): the same for every row of a statement.
+//! `NOW()` and `CURRENT_USER()`, which return the same value for every row of a statement.
 
 use arrow::datatypes::{DataType as ArrowType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
@@ -30,7 +30,7 @@ pub(super) fn all(user: &UserId, now: Timestamp) -> [ScalarUDF; 2] {
     ]
 }
 
-/// A function without arguments whose value is known.
+/// A function without arguments that returns a constant.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Fixed {
     name: &'static str,

@@ -1,4 +1,5 @@
-//! Finds the joins of a plan in which one scan can tell another which rows to read: see [`Partner`](super::partner::Partner).
+//! Finds joins in which the values of one scan can select the rows that the other scan reads. See
+//! [`JoinKeyLookup`](super::join_key_lookup::JoinKeyLookup).
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use super::TableScan;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The rule. It comes first, while plans have the form of their queries.
+/// The optimizer rule that adds key lookups to joins. It runs first, while the plan still has the shape of the query.
 #[derive(Debug)]
 pub(crate) struct IndexJoins;
 
@@ -27,9 +28,9 @@ pub(crate) struct IndexJoins;
 struct Origin<'a> {
     scan: &'a TableScan,
     column: usize,
-    /// Which child leads to it, from the scan upwards.
+    /// The child index at each level, from the scan upwards.
     way: Vec<usize>,
-    /// Whether a row that the scan leaves out only takes away the rows above that have its value.
+    /// Whether skipping a row in the scan only removes the output rows that have that row's value.
     may_skip_rows: bool,
 }
 
@@ -42,7 +43,7 @@ impl PhysicalOptimizerRule for IndexJoins {
         true
     }
 
-    /// Upwards and then downwards, so that a small table narrows a chain of joins from either end.
+    /// Applies the rule bottom-up and then top-down, so that a small table narrows a chain of joins from either end.
     fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
         let narrow = |node: Plan| {
             Ok(narrowed(&node)?.map_or_else(|| Transformed::no(node), Transformed::yes))
@@ -55,7 +56,7 @@ fn narrowed(node: &Plan) -> Result<Option<Plan>> {
     let Some(join) = node.downcast_ref::<HashJoinExec>() else {
         return Ok(None);
     };
-    // The sides whose rows count only if they have a partner.
+    // The sides whose rows only affect the result if they have a match.
     let sides: &[usize] = match join.join_type() {
         _ if join.null_aware || join.null_equality() == NullEquality::NullEqualsNull => &[],
         JoinType::Inner | JoinType::LeftSemi | JoinType::RightSemi => &[1, 0],
@@ -90,7 +91,7 @@ fn narrowed(node: &Plan) -> Result<Option<Plan>> {
     Ok(None)
 }
 
-/// `expr` is a column of `plan`, or one of integers that is made wider.
+/// Traces `expr` to its scan, if it is a column of `plan` or an integer cast of such a column.
 fn origin_of<'a>(plan: &'a Plan, expr: &PhysicalExprRef) -> Option<Origin<'a>> {
     let is_integer = |expr: &PhysicalExprRef| {
         expr.data_type(&plan.schema())

@@ -1,6 +1,8 @@
-//! The small side of a join tells a scan which rows to read: those that have one of its values in the joined column.
+//! Uses the small side of a join to select the rows that the other side reads: only those whose join column matches one
+//! of the small side's values.
 //!
-//! The small side is read once more for that. The join itself stays DataFusion's and would give the same with all rows.
+//! The small side is read a second time to collect those values. DataFusion still performs the join, and would return
+//! the same result from a full scan.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,30 +20,31 @@ use tokio::sync::OnceCell;
 
 use super::{Scan, external};
 
-/// Rows of a side that counts as small.
+/// The maximum number of rows on the small side.
 const ROWS_MAX: usize = 4_096;
 
-/// Memory of its values.
+/// The maximum memory for the small side's values.
 const BYTES_MAX: usize = 1 << 20;
 
-/// To look a value up costs as much as to scan so many rows.
+/// The cost of one lookup, measured in scanned rows.
 const ROWS_PER_LOOKUP: usize = 8;
 
-/// The small side, as the scan of the other one holds it.
+/// The small side of a join, attached to the scan of the large side.
 pub(super) struct Partner {
     source: Arc<Scan>,
-    /// Among the columns that `source` gives.
+    /// The position of the join column in the output of `source`.
     source_column: usize,
-    /// How many rows `source` gives, about.
+    /// The estimated number of rows that `source` returns.
     rows: usize,
-    /// The joined column in the table of the scan.
+    /// The position of the join column in the large side's table.
     column: usize,
     via: Via,
     listed: OnceCell<Option<Listed>>,
 }
 
 impl Scan {
-    /// This scan with a partner; `None` if that would not spare it anything. Columns are among those that the scans give.
+    /// Returns this scan with a key lookup from `source`, or `None` if that would save no work. Both columns are
+    /// positions in the output of their scan.
     pub(super) fn joined(
         &self,
         column: usize,
@@ -107,7 +110,7 @@ impl Scan {
 }
 
 impl Partner {
-    /// The rows of `scan` that may have a partner; `None` if they turn out too many.
+    /// Returns the rows of `scan` that may have a match, or `None` if there turn out to be too many.
     pub fn listed<'a>(&'a self, scan: &'a Scan) -> BoxFuture<'a, Result<Option<&'a Listed>>> {
         let list = move || async move {
             let Some(values) = self.values(scan).await? else {
@@ -133,7 +136,7 @@ impl Partner {
             .map_err(external)?
         {
             if let Some(array) = columns.arrays.get(self.source_column) {
-                // What is no value of the column, such as a number beyond its type, equals none of its values.
+                // A value that the column cannot hold, such as an out-of-range number, cannot match and is skipped.
                 let array = cast(array, &arrow_type(data_type))?;
                 let read = cell_reader(data_type, &array);
                 let found = (0..array.len())

@@ -1,4 +1,5 @@
-//! DataFusion's conditions as the store takes them: one closure for rows, one for bounds.
+//! Converts DataFusion filters to the closures that the store evaluates: one filters rows, and one prunes by min/max
+//! statistics.
 
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
@@ -19,7 +20,7 @@ use kalam_store::{Bounds, Columns, Filter};
 
 use crate::planner::filter_pushdown;
 
-/// The filter, and its condition for EXPLAIN. `None` without conditions.
+/// Returns the store's filter, and its condition for EXPLAIN. Returns `None` if there are no filters.
 pub(super) fn compile(
     whole: &SchemaRef,
     state: &dyn Session,
@@ -81,10 +82,12 @@ fn passes(condition: &dyn PhysicalExpr, rows: &RecordBatch) -> Result<BooleanArr
         .ok_or_else(|| DataFusionError::Plan("a filter must be a BOOLEAN".to_owned()))
 }
 
+/// The part of a filter that can skip segments and pages by their statistics.
 struct Pruning {
     condition: Arc<dyn PhysicalExpr>,
     schema: SchemaRef,
-    /// Made when the first segment is met. `None` if DataFusion can rule nothing out by the condition.
+    /// The pruning predicate, built when the scan reaches its first segment. `None` if DataFusion cannot prune by the
+    /// condition.
     predicate: OnceLock<Option<Arc<PruningPredicate>>>,
 }
 
@@ -105,7 +108,8 @@ impl Pruning {
     }
 }
 
-/// DataFusion asks only whether no or all values are NULL, so each set passes for two rows.
+/// An adapter from the store's statistics to DataFusion's. DataFusion only checks whether none or all of the values are
+/// NULL, so every container is reported as having two rows.
 struct Statistics<'a> {
     bounds: &'a Bounds,
     schema: &'a SchemaRef,

@@ -1,7 +1,7 @@
-//! The ranges of sequence numbers that a scan reads, and which partition reads which.
+//! Distributes the sequence number ranges of a scan among its partitions.
 //!
-//! Sequence numbers follow the time, and rows do not: a busy hour lies in one range. So no partition has ranges of its own;
-//! each takes the next one when it is done with its last.
+//! Sequence numbers follow the clock, so rows are unevenly spread over them: a busy hour may fall into a single range.
+//! Ranges are therefore not assigned in advance. Each partition takes the next range when it finishes its current one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kalam_model::SeqRange;
 use kalam_store::{Direction, Error, SliceReader, Wanted};
 
-/// Ranges of hot rows for each partition, if all have as many rows.
+/// The number of hot tier ranges per partition, if all ranges hold the same number of rows.
 const RANGES: u64 = 8;
 
-/// What the partitions of one execution have still to read. A clone shares it.
+/// The queue of ranges that the partitions of one execution still have to read. Clones share the queue.
 #[derive(Clone)]
 pub(super) struct Ranges {
     all: Arc<[SeqRange]>,
@@ -31,8 +31,8 @@ impl Ranges {
         }
     }
 
-    /// Ranges for `count` partitions that together have every row of the slice in `range`; `None` if there are too few
-    /// rows to part.
+    /// Splits `range` for `count` partitions, so that the parts together cover all of the slice's rows in it. Returns
+    /// `None` if there are too few rows to split.
     pub fn parted(
         reader: &SliceReader,
         wanted: &Wanted,
@@ -43,14 +43,14 @@ impl Ranges {
         Ok((ranges.len() > 1).then(|| Self::new(ranges.into())))
     }
 
-    /// The same for another execution.
+    /// Returns a new queue with all ranges, for another execution.
     pub fn anew(&self) -> Self {
         Self::new(Arc::clone(&self.all))
     }
 
-    /// The next range that no partition has.
+    /// Takes the next range that no partition has taken yet.
     pub fn take(&self, direction: Direction) -> Option<SeqRange> {
-        // Counts on beyond the end, once for each partition.
+        // The counter runs past the end, once for each partition.
         let index = self.taken.fetch_add(1, Ordering::Relaxed);
         let index = match direction {
             Direction::Forward => index,

@@ -1,5 +1,7 @@
-//! Reads the rows that a plain query needs: along a key or index in its order, from a list, or by a scan. It runs on a thread
-//! that every request shares, so it gives up when rows or bytes become too many.
+//! Fetches the rows of a direct read: in the order of a key or index, from a list of candidates, or with a scan.
+//!
+//! It runs on a thread that all requests share, so it falls back to the planner when it has read too many rows or
+//! bytes.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -12,13 +14,13 @@ use kalam_store::{Direction, Finder, FirstRows, Route, SliceReader, Via, key};
 
 use crate::error::Error;
 
-/// Memory of the rows that are read.
+/// The memory limit for the fetched rows.
 const BYTES_MAX: usize = 16 << 20;
 
-/// Rows of a scan that are joined and judged together.
+/// The number of scanned rows that are joined and filtered together.
 const SCANNED_AT_ONCE: usize = 256;
 
-/// Why there are no rows.
+/// The reason why a direct read stopped without a result.
 pub(super) enum Stop {
     ForPlanner,
     Failed(Error),
@@ -36,30 +38,31 @@ impl From<kalam_store::Error> for Stop {
     }
 }
 
-/// What was done.
+/// The access path and row count of a direct read, for EXPLAIN.
 #[derive(Default)]
 pub(super) struct Trace {
-    /// `None` is a scan.
+    /// The key or index that was used, or `None` for a scan.
     pub via: Option<Via>,
     pub is_sorted: bool,
-    /// Of all tables.
+    /// The number of rows read from all tables.
     pub rows_read: usize,
 }
 
-/// The seqs that a scan goes through.
+/// The range of sequence numbers that a scan may cover.
 #[derive(Clone, Copy)]
 enum Scannable {
     All(SeqRange),
-    /// If these do not have enough rows, the planner looks further.
+    /// Only the hot tier. If it has too few matching rows, the query falls back to the planner.
     Newest(SeqRange),
 }
 
 type Rows = Vec<(SeqId, Row)>;
 
+/// The state of one direct read: its readers, its remaining budget and the matching rows so far.
 pub(super) struct Gatherer<'a, 'q> {
-    /// Not shared, so that the future can move between threads.
+    /// The query. The reference is exclusive so that the future is `Send`.
     query: &'a mut BoundQuery<'q>,
-    /// One for each table.
+    /// One reader per table.
     readers: &'a [SliceReader],
     rows_max: usize,
     bytes_left: usize,
@@ -79,7 +82,8 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         }
     }
 
-    /// The rows that pass, as far as the result needs them. `table` is the first one, of which `columns` are read.
+    /// Fetches as many matching rows as the result needs. `table` is the query's first table, and `columns` are the
+    /// columns to read from it.
     pub async fn gather(mut self, table: &Table, columns: &[usize]) -> Result<(Rows, Trace), Stop> {
         let Needed {
             restrictions,
@@ -91,7 +95,8 @@ impl<'a, 'q> Gatherer<'a, 'q> {
             indexes: &table.indexes,
             restrictions: &restrictions,
         };
-        // Nothing bounds how many hidden rows lie on other ways, and to give up after some would tell how many there are (I16).
+        // Other access paths may visit any number of hidden rows, and falling back after a limit would reveal how many
+        // there are (I16).
         if !finder.keeps_to_permit()? {
             return Err(Stop::ForPlanner);
         }
@@ -164,8 +169,9 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         Ok(())
     }
 
-    /// How far a scan of `seqs` may go. The planner rules files out by their bounds and counts rows without them, so a scan reads
-    /// files only if it needs them anyway, or if they are small and near.
+    /// Decides which range a scan of `seqs` may cover. The planner can prune segments by their statistics and count
+    /// rows without reading them. A direct scan therefore only reads segments if it needs them anyway, or if they are
+    /// small and local.
     fn scannable(
         &self,
         seqs: SeqRange,
@@ -205,7 +211,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
                 self.spend(1, row.memory_bytes())?;
                 rows.push((seq, row));
             }
-            // Counting costs a fraction of reading rows in vain. Small tables are spared it.
+            // Counting rows is much cheaper than reading them and then falling back. Small tables skip the count.
             if rows.len() == SCANNED_AT_ONCE
                 && std::mem::take(&mut may_be_too_large)
                 && self.readers[0].has_more_hot_rows(seqs, self.rows_max)?
@@ -224,7 +230,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         Ok(())
     }
 
-    /// Those that are missing, and as many as were read in vain so far.
+    /// Returns how many rows to read next: the number still missing, plus the number discarded so far.
     const fn next_count(&self, enough: usize) -> usize {
         (enough - self.passed.len()).saturating_add(self.trace.rows_read - self.passed.len())
     }
@@ -239,7 +245,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         Ok(())
     }
 
-    /// The rows with the columns of all tables, but for those that a join leaves out.
+    /// Extends the rows with the columns of the joined tables, and drops the rows that a join eliminates.
     async fn joined(&mut self, mut rows: Rows) -> Result<Rows, Stop> {
         for join in 0..self.readers.len() - 1 {
             let (places, seqs) = self.find_partners(join, &rows)?;
@@ -255,7 +261,8 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         Ok(rows)
     }
 
-    /// For each row the place of its partner among the seqs, each of which comes once.
+    /// Looks up the join match of each row. Returns the distinct sequence numbers of the matches as the second list,
+    /// and each row's index into that list as the first.
     fn find_partners(
         &self,
         join: usize,
@@ -284,7 +291,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
         Ok((places, seqs))
     }
 
-    /// Of the first table.
+    /// Reads the live rows among `seqs` from the first table.
     async fn live_rows(&mut self, seqs: &[SeqId]) -> Result<Rows, Stop> {
         let mut rows = Vec::with_capacity(seqs.len());
         rows.extend(
@@ -316,7 +323,7 @@ impl<'a, 'q> Gatherer<'a, 'q> {
     }
 }
 
-/// The planner may not need a file that is damaged or missing.
+/// Falls back to the planner if a file is corrupt or missing, because the planner may not need that file.
 fn unreadable(error: kalam_store::Error) -> Stop {
     if error.code() == ErrorCode::DataCorrupt {
         Stop::ForPlanner

@@ -30,7 +30,7 @@ pub(super) async fn storage(call: &Call<'_>, id: &str) -> Result<Answer, Error> 
     Ok(answer(call, probe(call, id).await?))
 }
 
-/// STORAGE CHECK … EXTENDED.
+/// Runs STORAGE CHECK … EXTENDED, which also verifies the checksum of each file.
 pub(super) async fn files(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
     let mut rows = probe(call, id).await?;
     let order = Order::Check {
@@ -41,7 +41,7 @@ pub(super) async fn files(call: &Call<'_>, id: &str) -> Result<Answer, Error> {
         "{} file(s) with {} bytes match their checksums",
         job.files, job.bytes
     );
-    // Directly after the first row, so that a warning does not move it.
+    // Insert directly after the first row, so that warnings do not change this row's position.
     rows.insert(1, finding(id, "verified", None, verified));
     let damaged = job.damaged.into_values();
     rows.extend(damaged.map(|(file, message)| finding(id, "damaged", Some(file), message)));
@@ -81,7 +81,7 @@ async fn probe(call: &Call<'_>, id: &str) -> Result<Vec<Vec<Value>>, Error> {
     Ok(rows)
 }
 
-/// The columns that every row has.
+/// Returns the leading columns, which every row has.
 fn finding(id: &str, status: &str, file: Option<String>, message: String) -> Vec<Value> {
     [
         Some(id.to_owned()),

@@ -1,4 +1,4 @@
-//! ALTER TABLE: each change makes a new version of the definition; rows stay as they were written.
+//! ALTER TABLE. Each change creates a new schema version, and stored rows keep the version that they were written with.
 
 mod backfill;
 
@@ -19,7 +19,7 @@ use crate::output::result::Answer;
 use crate::prepared::single_table_plan;
 use crate::request::statement_env::Call;
 
-/// Tries when others alter the same table at the same time.
+/// The maximum number of attempts when the table is altered concurrently.
 pub(super) const TRIES_MAX: u32 = 8;
 
 pub(crate) async fn run(
@@ -62,7 +62,7 @@ pub(crate) async fn run(
 
 /// The result of one change.
 enum Outcome {
-    /// IF [NOT] EXISTS made it a no-op, which the message explains.
+    /// IF [NOT] EXISTS made the change a no-op, which the message explains.
     Unchanged(String),
     Altered(Arc<Table>),
 }
@@ -76,7 +76,7 @@ async fn apply(
     for _ in 0..TRIES_MAX {
         let mut table = tables::changeable(call, reference)?;
         let mut early = None;
-        // Writes stay out from the check of the rows until the new version holds.
+        // Block writes from the check of the existing rows until the new version is committed.
         let gate = if may_judge_rows(change) {
             early = check_segments(call, &table, change).await?;
             let gate = call
@@ -104,9 +104,9 @@ async fn apply(
     Err(Error::Conflict)
 }
 
-/// What a change asks for.
+/// A change that is validated but not yet committed.
 enum Altered {
-    /// IF [NOT] EXISTS, and nothing is to be done.
+    /// IF [NOT] EXISTS made the change a no-op.
     Nothing(String),
     Changed {
         def: Box<TableDef>,
@@ -114,10 +114,10 @@ enum Altered {
     },
 }
 
-/// What must be true of the rows that are there.
+/// A condition that the existing rows must satisfy.
 enum RowCheck {
     None,
-    /// A column without a value for old rows becomes NOT NULL.
+    /// The table must be empty, because a NOT NULL column is added without a value for existing rows.
     NoRows {
         column: String,
     },
@@ -139,7 +139,7 @@ fn may_judge_rows(change: &AlterTable) -> bool {
     }
 }
 
-/// The table as it is, to be changed and stored.
+/// Returns a copy of the table's definition with the next schema version, ready to be modified.
 pub(super) fn next_version(call: &Call<'_>, table: &Table) -> TableDef {
     let mut def = TableDef::clone(&table.def);
     def.schema_version += 1;
@@ -220,7 +220,7 @@ fn altered(call: &Call<'_>, table: &Table, change: &AlterTable) -> Result<Altere
     })
 }
 
-/// Existing rows get the default as evaluated now, unless it needs a backfill.
+/// Adds a column to `def`. Existing rows get the default as evaluated now, unless the default needs a backfill.
 fn add_column(call: &Call<'_>, def: &mut TableDef, new: &NewColumn) -> Result<RowCheck, Error> {
     check_new_identifier(&new.name)?;
     if def.columns.len() >= COLUMNS_MAX {
@@ -300,7 +300,7 @@ fn modify_column(
             |chars| format!("VARCHAR({chars})"),
         );
         let reason = format!(
-            "{} cannot become {shown}: a column only gets wider",
+            "{} cannot be changed to {shown}: a column's type can only be widened",
             show_tables::shown_type(column)
         );
         return Err(Error::definition(name, reason));
@@ -337,8 +337,7 @@ fn set_nullable(
 fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<(), Error> {
     let mut options = tables::options(call, &def.id, def.kind, &def.options, new)?;
     if def.kind == TableKind::Stream && options.access_level != def.options.access_level {
-        let reason =
-            "the access level of a STREAM table decides where its rows are and cannot change";
+        let reason = "the access level of a STREAM table determines where its rows are stored, and cannot be changed";
         return Err(Error::definition(&def.id, reason));
     }
     let changes_level = options.access_level != def.options.access_level
@@ -346,11 +345,12 @@ fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<
             .write_level
             .is_some_and(|level| level != def.write_level());
     if def.policies.is_some() && changes_level {
-        let reason = "its policies decide what users may do, not ACCESS_LEVEL or WRITE_LEVEL";
+        let reason = "access is controlled by its policies, so ACCESS_LEVEL and WRITE_LEVEL cannot be changed";
         return Err(Error::definition(&def.id, reason));
     }
     if options.ttl_seconds > def.options.ttl_seconds {
-        // Hides rows that there are, and none to come, though the clock may be ahead now.
+        // Keep expired rows hidden. Cap the floor at the next sequence number, so that future rows stay visible even if
+        // the clock is ahead now.
         let next = call.inner.engine.last_seq()?.next(0);
         options.expired_below = Some(stream::floor_of(&def.options, call.now).min(next));
     }
@@ -359,7 +359,7 @@ fn set_options(call: &Call<'_>, def: &mut TableDef, new: &NewOptions) -> Result<
 }
 
 impl RowCheck {
-    /// What to look for as the table is now, and what to say if it is found.
+    /// Returns a search for rows that violate the check in the current table, and the error to report if it finds one.
     fn search(self, call: &Call<'_>, table: &Table) -> Option<(RowSearch, Error)> {
         let (null_column, error) = match self {
             Self::None => return None,
@@ -383,7 +383,7 @@ impl RowCheck {
     }
 }
 
-/// Looks at the cold rows while writes still go on: a bucket may take its time.
+/// Checks the cold tier before writes are blocked, because reading from a bucket can be slow.
 async fn check_segments(
     call: &Call<'_>,
     table: &Table,
@@ -403,7 +403,7 @@ async fn check_segments(
     }
 }
 
-/// Looks at every other row of every scope that has not expired.
+/// Checks the unexpired rows of every scope, except for those that `early` has already checked.
 async fn check_rows(
     call: &Call<'_>,
     table: &Table,
@@ -411,7 +411,8 @@ async fn check_rows(
     early: Option<RowSearch>,
 ) -> Result<(), Error> {
     if !matches!(check, RowCheck::None) {
-        // A write whose client went away has let go of the gate but may still wait in the queue: this one waits behind it.
+        // A write whose client disconnected has released the gate, but may still be queued. An empty write waits until
+        // it is applied.
         let last = WriteCommand {
             time: call.now,
             ..WriteCommand::default()

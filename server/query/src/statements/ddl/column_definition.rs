@@ -1,4 +1,4 @@
-//! Columns as CREATE TABLE and ALTER TABLE define them.
+//! Builds column definitions for CREATE TABLE and ALTER TABLE.
 
 use kalam_link_core::Value;
 use kalam_model::{ColumnDef, ColumnId};
@@ -9,7 +9,7 @@ use kalam_sql::statement::NewColumn;
 use crate::error::Error;
 use crate::request::statement_env::Call;
 
-/// The definition of a new column, its default checked.
+/// Returns the definition of a new column, after validating its default.
 pub(crate) fn define(call: &Call<'_>, id: ColumnId, new: &NewColumn) -> Result<ColumnDef, Error> {
     let mut column = ColumnDef {
         id,
@@ -27,7 +27,7 @@ pub(crate) fn define(call: &Call<'_>, id: ColumnId, new: &NewColumn) -> Result<C
     Ok(column)
 }
 
-/// Sets a default after evaluating it once.
+/// Sets a column's default, and validates it by evaluating it once.
 pub(crate) fn set_default(
     call: &Call<'_>,
     column: &mut ColumnDef,
@@ -37,14 +37,11 @@ pub(crate) fn set_default(
     default_value(call, column).map(drop)
 }
 
-/// What the default gives at this moment; NULL without one.
+/// Evaluates the column's default now. Returns NULL if the column has none.
 pub(crate) fn default_value(call: &Call<'_>, column: &ColumnDef) -> Result<Value, Error> {
     let refused = |error: kalam_sql::Error| match error {
         kalam_sql::Error::NotSimple(what) => Error::unsupported(format!("`{what}` in a default")),
-        other => Error::definition(
-            &column.name,
-            format!("the default is not possible: {other}"),
-        ),
+        other => Error::definition(&column.name, format!("invalid default: {other}")),
     };
     match kalam_sql::compile_default(column).map_err(refused)? {
         Some(default) => default

@@ -21,7 +21,7 @@ use crate::system::indexes;
 
 const COLUMNS_MAX: usize = 16;
 
-/// Of one table. Every write pays for each.
+/// The maximum number of indexes per table. Each index adds to the cost of every write.
 const INDEXES_MAX: usize = 32;
 
 pub(crate) async fn run(call: &Call<'_>, statement: &IndexStatement) -> Result<Answer, Error> {
@@ -32,7 +32,7 @@ pub(crate) async fn run(call: &Call<'_>, statement: &IndexStatement) -> Result<A
     }
 }
 
-/// Returns when the index is ready, also if another statement started its build.
+/// Creates an index and waits until it is ready, even if another statement started the build.
 async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Error> {
     require(call, Action::ChangeTable)?;
     for _ in 0..TRIES_MAX {
@@ -42,7 +42,7 @@ async fn create(call: &Call<'_>, statement: &CreateIndex) -> Result<Answer, Erro
         let namespace = &table.def.id.namespace;
         let existing = match &statement.name {
             Some(name) => catalog.index(namespace, name),
-            // A generated name says nothing about the definition: `a_b (c)` and `a (b_c)` have the same one.
+            // A generated name does not identify the definition: `a_b (c)` and `a (b_c)` get the same name.
             None => {
                 let mut equal = table
                     .indexes
@@ -160,7 +160,8 @@ fn definition(table: &Table, statement: &CreateIndex, now: Timestamp) -> Result<
     Ok(index)
 }
 
-/// As in PostgreSQL: `messages_room_id_idx`, or `messages_room_id_key` for a unique index.
+/// Returns the name that PostgreSQL would generate: `messages_room_id_idx`, or `messages_room_id_key` for a unique
+/// index.
 fn default_name(table: &Table, statement: &CreateIndex) -> String {
     let columns =
         Vec::from_iter(statement.columns.iter().map(|column| column.name.as_str())).join("_");
@@ -178,7 +179,7 @@ fn unused_name(catalog: &Catalog, table: &Table, default: &str) -> Result<String
     if name.len() > IDENTIFIER_BYTES_MAX {
         return Err(Error::definition(
             &table.def.id,
-            "the index needs a name: one made of its columns would be too long",
+            "the index needs an explicit name, because the generated name would be too long",
         ));
     }
     Ok(name)
@@ -227,7 +228,7 @@ async fn remove(
     }
 }
 
-/// Of one table, or of all that the caller may see.
+/// Lists the indexes of one table, or of all tables that the caller may see.
 fn show(call: &Call<'_>, reference: Option<&TableRef>) -> Result<Answer, Error> {
     let catalog = call.catalog();
     let rows = match reference {

@@ -1,4 +1,4 @@
-//! CREATE, ALTER, DROP, SHOW and USE of namespaces.
+//! CREATE, ALTER and DROP NAMESPACE, SHOW NAMESPACES and USE.
 
 use std::sync::Arc;
 
@@ -51,7 +51,8 @@ pub(crate) async fn alter(
     Ok(call.message(format!("Namespace '{namespace}' updated successfully")))
 }
 
-/// CASCADE drops topics, views and tables first, each in a step of its own: a crash between them leaves a smaller namespace.
+/// Drops a namespace. CASCADE first drops its topics, views and tables one at a time, so a crash can leave the
+/// namespace partly emptied.
 pub(crate) async fn remove(
     call: &Call<'_>,
     name: &str,
@@ -107,7 +108,7 @@ fn gone_is_fine(dropped: Result<(), kalam_engine::Error>) -> Result<(), Error> {
     }
 }
 
-/// The namespaces that the caller may know of, with their visible tables.
+/// Lists the namespaces that are visible to the caller, with the number of visible tables in each.
 pub(crate) fn show(call: &Call<'_>) -> Answer {
     let catalog = call.inner.engine.catalog();
     let rows: Vec<Vec<Value>> = catalog
@@ -138,7 +139,7 @@ pub(crate) fn show(call: &Call<'_>) -> Answer {
     result::rows(&call.caller.user, fields, &rows)
 }
 
-/// USE: the namespace of the rest of the request.
+/// Runs USE. Returns the namespace for the rest of the request, and the statement's result.
 pub(crate) fn switch(call: &Call<'_>, name: &str) -> Result<(Namespace, Answer), Error> {
     let catalog = call.inner.engine.catalog();
     let namespace = visible(&catalog, call.caller, name)?;
@@ -146,8 +147,8 @@ pub(crate) fn switch(call: &Call<'_>, name: &str) -> Result<(Namespace, Answer),
     Ok((namespace, answer))
 }
 
-/// The namespace, if the caller may know of it. That of the server itself is known to all and holds no more than the
-/// caller may see.
+/// Returns the namespace if it is visible to the caller. Reserved namespaces are visible to everyone, but only list the
+/// tables that the caller may see.
 pub(crate) fn visible(catalog: &Catalog, caller: &Caller, name: &str) -> Result<Namespace, Error> {
     Namespace::new(name)
         .ok()
@@ -157,7 +158,8 @@ pub(crate) fn visible(catalog: &Catalog, caller: &Caller, name: &str) -> Result<
         })
 }
 
-/// Those who make tables know every namespace; others those in which they see something.
+/// Returns whether the caller may see the namespace. Callers who may create tables see every namespace. Others see the
+/// default namespace and those that contain a table or view that they can see.
 fn is_visible(catalog: &Catalog, caller: &Caller, namespace: &Namespace) -> bool {
     catalog.namespace(namespace).is_some()
         && (caller.may(Action::CreateTable(kalam_model::TableKind::User))

@@ -1,4 +1,5 @@
-//! CREATE POLICY, DROP POLICY and SHOW POLICIES. Each change makes a new version of the table.
+//! CREATE POLICY, DROP POLICY and SHOW POLICIES, which manage row-level security. Each change creates a new schema
+//! version of the table.
 
 use kalam_engine::{Catalog, Table};
 use kalam_model::{Action, Condition, MemberQuery, Policy, Purpose, TableDef};
@@ -13,7 +14,7 @@ use crate::output::result::{self, Answer};
 use crate::request::statement_env::Call;
 use crate::system::policies;
 
-/// Of one table. A row may be judged by each.
+/// The maximum number of policies per table. A row may have to be checked against each of them.
 const POLICIES_MAX: usize = 64;
 
 pub(crate) async fn run(call: &Call<'_>, statement: &PolicyStatement) -> Result<Answer, Error> {
@@ -77,8 +78,9 @@ async fn remove(
     }
 }
 
-/// Takes all policies from tables that are about to be dropped together, since they may read each other. Users get nothing of
-/// them from then on. Changes nothing if a policy of a table that stays reads one of them.
+/// Removes all policies from tables that are about to be dropped together, because those policies may read each other's
+/// tables. Users cannot access any rows of these tables afterwards. Fails without changes if the policy of a remaining
+/// table reads one of them.
 pub(crate) async fn remove_all(
     call: &Call<'_>,
     catalog: &Catalog,
@@ -108,7 +110,8 @@ pub(crate) async fn remove_all(
     Ok(())
 }
 
-/// Stores what `edit` makes of the table, and gives its name; `None` if `edit` says that it has changed nothing.
+/// Applies `edit` to the table's definition and commits it. Returns the table's name, or `None` if `edit` reports no
+/// change.
 async fn change(
     call: &Call<'_>,
     reference: &TableRef,
@@ -147,7 +150,7 @@ fn definition(
     let refused = |reason: String| Error::definition(&statement.name, reason);
     if !table.has_one_scope() {
         return Err(refused(format!(
-            "each user has rows of their own in `{}`: policies are for SHARED and PUBLIC STREAM tables",
+            "`{}` already stores separate rows for each user: policies only apply to SHARED and PUBLIC STREAM tables",
             table.id
         )));
     }
@@ -181,17 +184,18 @@ fn definition(
     mistake.map_or(Ok(policy), |mistake| Err(refused(mistake)))
 }
 
-/// A key tells whether its row may be seen, also when the row is deleted.
+/// Returns an error message if a read policy uses a column outside the primary key. The key alone must determine
+/// whether a row is visible, even after the row is deleted.
 fn key_mistake(table: &TableDef, policy: &Policy) -> Option<String> {
     let mut columns = policy.condition(Purpose::Read)?.columns();
     let position = table.position_of(columns.find(|id| !table.is_key(*id))?)?;
     Some(format!(
-        "a policy FOR SELECT or ALL names in USING only columns of the primary key, and '{}' is none",
+        "USING in a policy FOR SELECT or ALL may only use columns of the primary key, and '{}' is not one of them",
         table.columns[position].name
     ))
 }
 
-/// A user's memberships are found without reading those of others.
+/// Returns an error message unless a key or index can find a user's memberships without reading those of other users.
 fn search_mistake(catalog: &Catalog, query: &MemberQuery) -> Option<String> {
     let table = catalog.table_by_number(query.table)?;
     let column = &table.def.columns[table.def.position_of(query.user_column)?].name;

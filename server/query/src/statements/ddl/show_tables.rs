@@ -15,7 +15,7 @@ use crate::output::result::{self, Answer};
 use crate::request::statement_env::Call;
 use crate::system;
 
-/// Tables and views of one namespace that the caller may see, also of those that the server fills.
+/// Lists the tables, views and system tables of one namespace that the caller may see.
 pub(crate) fn tables(call: &Call<'_>, namespace: Option<&str>) -> Result<Answer, Error> {
     let catalog = call.inner.engine.catalog();
     let namespace = namespaces::visible(
@@ -75,7 +75,7 @@ fn table_row(def: &TableDef) -> Vec<Value> {
     ]
 }
 
-/// The columns of a table or view; with `history` the versions of a table.
+/// Describes the columns of a table or view. With `history`, lists the schema versions of a table instead.
 pub(crate) async fn describe(
     call: &Call<'_>,
     reference: &TableRef,
@@ -114,7 +114,7 @@ pub(crate) async fn describe(
     Ok(answer_columns(call, &rows))
 }
 
-/// What only a table has was asked of a view.
+/// Returns the error for a statement that needs a table but names a view.
 fn is_view(id: &TableId) -> Error {
     Error::IsView {
         name: id.to_string(),
@@ -155,7 +155,7 @@ fn view_column_row(field: &Field) -> Vec<Value> {
     ]
 }
 
-/// The SQL spelling of the column's type, with its length.
+/// Returns the SQL name of the column's type, including its length.
 pub(crate) fn shown_type(column: &ColumnDef) -> String {
     match column.max_chars {
         Some(chars) => format!("VARCHAR({chars})"),
@@ -193,7 +193,7 @@ fn versions(call: &Call<'_>, table: &Table) -> Answer {
     result::rows(&call.caller.user, fields, &rows)
 }
 
-/// Figures of the slice of the table that the caller reads.
+/// Returns statistics for the slice of the table that the caller reads.
 pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answer, Error> {
     let moment = call.moment();
     let call = &Call {
@@ -222,7 +222,7 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
     let counted = counted
         .rows
         .pop()
-        .ok_or_else(|| Error::internal("a count gave no row"))?;
+        .ok_or_else(|| Error::internal("a count returned no row"))?;
     let mut row = vec![
         text(&id.namespace),
         text(&id.name),
@@ -232,7 +232,7 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
     let (Some(&Value::BigInt(rows)), Ok(scope)) =
         (counted.first(), call.caller.may_read(&table.def))
     else {
-        return Err(Error::internal("a count gave no number"));
+        return Err(Error::internal("a count returned no number"));
     };
     let slice = Slice::new(table.def.number, &scope);
     let cold = call
@@ -246,7 +246,7 @@ pub(crate) async fn stats(call: &Call<'_>, reference: &TableRef) -> Result<Answe
         cold.segments.len() as u64,
         cold.bytes,
     ];
-    // They would count rows that policies hide (I16).
+    // These numbers would include rows that policies hide (I16).
     let are_hidden = call.caller.needs_permit(&table.def);
     row.extend(places.map(|number| {
         if are_hidden {

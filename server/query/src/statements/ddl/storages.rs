@@ -1,4 +1,4 @@
-//! CREATE, ALTER and DROP STORAGE: clauses become a definition. Which ones are sound, `kalam_segment` decides.
+//! CREATE, ALTER and DROP STORAGE. This module builds a definition from the clauses, and `kalam_segment` validates it.
 
 use kalam_model::{BucketConfig, StorageDef, StorageKind, TableOptions, Templates};
 use kalam_sql::statement::IfExists;
@@ -34,7 +34,7 @@ fn changeable(call: &Call<'_>, id: &str) -> Result<StorageDef, Error> {
     if id == TableOptions::LOCAL_STORAGE {
         return Err(Error::definition(
             id,
-            "it is the folder `storage` in the data folder, and cannot be changed or dropped",
+            "it is the `storage` directory inside the data directory, and cannot be changed or dropped",
         ));
     }
     STORAGES
@@ -82,13 +82,13 @@ pub(crate) async fn alter(call: &Call<'_>, id: &str, clauses: &Clauses) -> Resul
     if def.config.prefix != old.config.prefix {
         return Err(Error::definition(
             id,
-            "the prefix says where its files are, and cannot change",
+            "the prefix determines where its files are stored, and cannot be changed",
         ));
     }
     if def.config.endpoint != old.config.endpoint && credentials.is_none() {
         return Err(Error::definition(
             id,
-            "credentials hold for one endpoint: write SET CONFIG '…' SET CREDENTIALS '…'",
+            "changing the endpoint requires new credentials: use SET CONFIG '…' SET CREDENTIALS '…'",
         ));
     }
     call.inner.engine.put_storage(def, credentials).await?;
@@ -103,7 +103,7 @@ pub(crate) async fn take_lease(call: &Call<'_>, id: &str) -> Result<Answer, Erro
         .take_lease(id.to_owned())
         .await
         .map_err(Error::Storage)?;
-    audited(call, "TAKE_LEASE", id, "is written by this server").await
+    audited(call, "TAKE_LEASE", id, "is now leased to this server").await
 }
 
 pub(crate) async fn remove(
@@ -137,12 +137,12 @@ async fn audited(call: &Call<'_>, action: &str, id: &str, outcome: &str) -> Resu
     Ok(call.message(format!("Storage '{id}' {outcome}")))
 }
 
-/// Reasons repeat nothing of the statement, which holds secrets.
+/// Builds a storage definition. Error messages never quote the statement, because it contains secrets.
 fn definition(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<StorageDef, &'static str> {
     let kind = clauses
         .get(Clause::Type)
         .and_then(|kind| kind.parse().ok())
-        .ok_or("TYPE is 'filesystem', 's3', 'gcs' or 'azure'")?;
+        .ok_or("TYPE must be 'filesystem', 's3', 'gcs' or 'azure'")?;
     let (base, prefix) = base_and_prefix(
         kind,
         clauses
@@ -176,7 +176,7 @@ fn definition(call: &Call<'_>, id: &str, clauses: &Clauses) -> Result<StorageDef
     Ok(def)
 }
 
-/// A bucket may be written as `s3://name/prefix`.
+/// Splits a location into its base and prefix. A bucket may be written as `s3://name/prefix`.
 fn base_and_prefix(kind: StorageKind, text: &str) -> Result<(&str, Option<&str>), &'static str> {
     let path = match (kind, text.split_once("://")) {
         (StorageKind::Filesystem, _) => return Ok((text, None)),
@@ -186,7 +186,7 @@ fn base_and_prefix(kind: StorageKind, text: &str) -> Result<(&str, Option<&str>)
         | (StorageKind::Azure, Some(("az" | "azure", path))) => path,
         _ => {
             return Err(
-                r#"BUCKET is a name; the address of its server goes into CONFIG '{"endpoint": "…"}'"#,
+                r#"BUCKET must be a bucket name; put the URL of its server in CONFIG '{"endpoint": "…"}'"#,
             );
         }
     };
@@ -213,12 +213,12 @@ fn change(def: &mut StorageDef, clauses: &Clauses) -> Result<(), &'static str> {
     }
     if let Some(json) = clauses.get(Clause::Config) {
         def.config = merged(&def.config, json)
-            .ok_or("CONFIG is a JSON object with the texts region, endpoint, account and prefix, the booleans path_style and allow_http, and no other key")?;
+            .ok_or("CONFIG must be a JSON object with the strings region, endpoint, account and prefix, the booleans path_style and allow_http, and no other key")?;
     }
     Ok(())
 }
 
-/// Keys that are not named stay; `null` removes one.
+/// Merges `json` into a configuration. Omitted keys keep their values, and `null` removes a key.
 fn merged(old: &BucketConfig, json: &str) -> Option<BucketConfig> {
     let mut keys = serde_json::to_value(old).ok()?;
     keys.as_object_mut()?

@@ -17,7 +17,7 @@ use crate::names::table_lookup;
 use crate::output::result::Answer;
 use crate::request::statement_env::Call;
 
-/// Most columns of a primary key.
+/// The maximum number of columns in a primary key.
 const KEY_COLUMNS_MAX: usize = 16;
 
 pub(crate) async fn create(call: &Call<'_>, statement: &CreateTable) -> Result<Answer, Error> {
@@ -97,7 +97,7 @@ fn definition(call: &Call<'_>, id: TableId, statement: &CreateTable) -> Result<T
     })
 }
 
-/// The ids of the key's columns, which become NOT NULL.
+/// Returns the ids of the primary key columns, and makes those columns NOT NULL.
 fn primary_key(
     id: &TableId,
     names: &[String],
@@ -138,7 +138,7 @@ fn primary_key(
     Ok(key)
 }
 
-/// `current` with what the statement names, checked for the kind of table.
+/// Returns `current` with the statement's options applied, validated for the table type.
 pub(crate) fn options(
     call: &Call<'_>,
     id: &TableId,
@@ -218,7 +218,7 @@ pub(crate) async fn remove(
     }
 }
 
-/// The table that ALTER and DROP name; a view is another thing.
+/// Returns the table that an ALTER or DROP statement names. Fails if the name refers to a view.
 pub(crate) fn changeable(
     call: &Call<'_>,
     reference: &TableRef,

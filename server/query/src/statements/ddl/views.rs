@@ -16,7 +16,7 @@ use crate::names::{table_lookup, visibility};
 use crate::output::result::Answer;
 use crate::request::statement_env::Call;
 
-/// Checks a view by planning its query for the caller.
+/// Creates a view, after validating it by planning its query with the caller's permissions.
 pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<Answer, Error> {
     require(call, Action::ChangeTable)?;
     let engine = &call.inner.engine;
@@ -38,23 +38,26 @@ pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<An
         Some(sources) if !sources.contains(&id) => {}
         Some(_) => return Err(Error::definition(&id, "a view cannot read itself")),
         None => {
-            let reason = format!("more than {} views upon views", visibility::VIEW_DEPTH_MAX);
+            let reason = format!(
+                "views are nested more than {} levels deep",
+                visibility::VIEW_DEPTH_MAX
+            );
             return Err(Error::definition(&id, reason));
         }
     }
-    // Names without namespace mean that of the view whenever it is read, so they do here.
+    // When the view is read, unqualified names resolve in the view's namespace, so they must do the same here.
     let context = StatementContext {
         namespace: id.namespace.clone(),
         ..call.context()
     };
     if !call.params.is_empty() {
-        return Err(Error::definition(&id, "a view has no parameters"));
+        return Err(Error::definition(&id, "a view cannot have parameters"));
     }
     let mut query = statement.query.clone();
     if !statement.columns.is_empty() {
         wildcard_expansion::write_out(call, &context, &mut query).await?;
     }
-    // As it will be read again.
+    // Validate the stored text, which is what later queries will parse.
     let text = kalam_sql::canonical_query(&query);
     let query = kalam_sql::parse_query(&text)?;
     let fields = call
@@ -79,7 +82,7 @@ pub(crate) async fn create(call: &Call<'_>, statement: &CreateView) -> Result<An
     put(call, view, statement).await
 }
 
-/// Stores the view. Whoever changes one that is there is written to the audit log.
+/// Stores the view. Replacing an existing view is recorded in the audit log.
 async fn put(call: &Call<'_>, view: ViewDef, statement: &CreateView) -> Result<Answer, Error> {
     let engine = &call.inner.engine;
     let id = view.id.clone();

@@ -1,4 +1,4 @@
-//! INSERT: rows from VALUES or a query, defaults, and what happens when a key exists.
+//! Evaluates INSERT: rows from VALUES or a query, defaults, and ON CONFLICT.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::request::statement_env::Call;
 use crate::write_set::policy_checks::{Required, UpdateRights};
 use crate::write_set::{Budget, Found, SliceId, Work, key_of};
 
-/// Expressions that one query of the planner evaluates for VALUES.
+/// The maximum number of VALUES expressions that one planner query evaluates.
 const PLANNED_CELLS_MAX: usize = 256;
 
 pub(crate) async fn evaluate(
@@ -34,7 +34,7 @@ pub(crate) async fn evaluate(
     if table.def.options.deletes_on_disconnect && call.meta.presence.is_none() {
         return Err(Error::Unsupported {
             what: format!(
-                "INSERT over HTTP into `{}`, whose rows end with their socket,",
+                "INSERT over HTTP into `{}`, whose rows are deleted when their socket closes,",
                 table.def.id
             ),
             hint: Some("send it over the WebSocket: `client.presence` in kalam-link".to_owned()),
@@ -44,7 +44,8 @@ pub(crate) async fn evaluate(
         InsertSource::Values(cells) => from_values(call, table, plan, cells, work.budget()).await?,
         InsertSource::Query(query) => from_query(call, table, plan, query, work.budget()).await?,
     };
-    // Before any key is looked up, so that no constraint tells of a row that the caller may not write (I16).
+    // Check policies before any key lookup, so that a constraint error cannot reveal a row that the caller may not
+    // write (I16).
     let purposes: &[_] = match plan.conflict {
         None if plan.returning.is_empty() => &[Purpose::Insert],
         _ => &[Purpose::Insert, Purpose::Read],
@@ -98,10 +99,10 @@ fn insert(
     Ok(())
 }
 
-/// ON CONFLICT, row by row in the order of the statement.
+/// Evaluates INSERT … ON CONFLICT row by row, in statement order.
 #[expect(
     clippy::too_many_arguments,
-    reason = "one statement's parts, used in one place"
+    reason = "these are the parts of one statement, and there is only one caller"
 )]
 async fn upsert(
     call: &Call<'_>,
@@ -164,7 +165,7 @@ async fn upsert(
     Ok(())
 }
 
-/// The row that DO UPDATE makes; `None` if its WHERE does not hold.
+/// Returns the row that DO UPDATE produces, or `None` if its WHERE clause is not satisfied.
 fn merged(
     call: &Call<'_>,
     table: &Table,
@@ -226,7 +227,7 @@ async fn from_values(
     Ok(rows)
 }
 
-/// A cell that is left to the planner: row and position in the source.
+/// The position of a VALUES expression that only the planner can evaluate.
 struct Left {
     row: usize,
     position: usize,
@@ -279,7 +280,7 @@ fn row_of_values(
     Ok(Row(values))
 }
 
-/// Has the planner evaluate what only it can, some cells at a time.
+/// Evaluates the deferred expressions with the planner, in chunks.
 async fn plan_cells(
     call: &Call<'_>,
     table: &Table,
@@ -306,7 +307,7 @@ async fn plan_cells(
         let values = planned
             .rows
             .pop()
-            .ok_or_else(|| Error::internal("a query without FROM gave no row"))?;
+            .ok_or_else(|| Error::internal("a query without FROM returned no row"))?;
         for (cell, value) in chunk.iter().zip(values) {
             let place = plan.targets[cell.position];
             let value = coerce_computed(value, &table.def.columns[place])
@@ -318,7 +319,7 @@ async fn plan_cells(
     Ok(())
 }
 
-/// Gives every item a name of its own: the planner refuses equal names.
+/// Sets the select list. Each item gets a unique alias, because the planner rejects duplicate names.
 fn set_projection(
     query: &mut ast::Query,
     exprs: impl Iterator<Item = ast::Expr>,
@@ -380,7 +381,7 @@ async fn from_query(
     Ok(rows)
 }
 
-/// Parameters that are not the numbers that were written but look so, without signs and in order.
+/// Returns the sorted absolute values of the parameters that lost precision during parsing but look exact.
 fn rounded_numbers(call: &Call<'_>) -> Vec<f64> {
     let mut numbers: Vec<f64> = call
         .meta
@@ -392,7 +393,8 @@ fn rounded_numbers(call: &Call<'_>) -> Vec<f64> {
     numbers
 }
 
-/// Refuses one of the `rounded` numbers for a decimal. Nothing tells a computed DOUBLE that equals one from it.
+/// Rejects a DOUBLE for a DECIMAL column if it is one of the `rounded` parameters. A computed DOUBLE with the same
+/// value is indistinguishable, so it is rejected too.
 fn check_rounded(
     value: &Value,
     column: &ColumnDef,

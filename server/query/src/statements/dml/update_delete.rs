@@ -1,4 +1,4 @@
-//! UPDATE and DELETE: find the rows by key or by a query, make the new ones.
+//! Evaluates UPDATE and DELETE. The affected rows are found by primary key if possible, and by a query otherwise.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -57,17 +57,17 @@ pub(crate) async fn update(
     Ok(draft)
 }
 
-/// A row of UPDATE as it will be.
+/// The new version of an updated row, with the version that it replaces.
 struct Change {
     key: RowKey,
     base: Option<SeqId>,
     new: Row,
 }
 
-/// Which values of SET come from the scan.
+/// The SET values that the scan computes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Extra {
-    /// Those that did not compile.
+    /// Only the expressions that need the planner.
     Marked,
     /// Every expression.
     All,
@@ -220,7 +220,8 @@ pub(crate) async fn delete(
     Ok(draft)
 }
 
-/// What `each` makes of the rows that a filter names by key; `None` if a scan has to find them.
+/// Looks up the rows that a filter selects by primary key, and maps them with `each`. Returns `None` if a scan is
+/// required.
 async fn by_key<T>(
     call: &Call<'_>,
     filter: Option<&KeyFilter>,
@@ -254,26 +255,27 @@ async fn by_key<T>(
     Ok(Some(rows))
 }
 
-/// Finds rows with a query.
+/// A generated query that finds the rows to update or delete.
 struct Scan<'a> {
     table: &'a Arc<Table>,
     alias: Option<&'a str>,
     filter: Option<&'a ast::Expr>,
-    /// Other rows are passed over.
+    /// The policies that a row must satisfy. Other rows are skipped.
     required: &'a Required,
     needed: Needed,
-    /// Values that are computed beside each row.
+    /// Extra expressions to compute for each row.
     extra: Vec<ast::Expr>,
 }
 
-/// What of a row is read. Large rows would not fit into the memory of a statement that deletes many.
+/// The columns to read. A DELETE of many large rows would exceed its memory limit if it read whole rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needed {
     Rows,
-    /// And what policies look at. The other columns are NULL.
+    /// Only the primary key and the columns that policies read. The other columns are NULL.
     Keys,
 }
 
+/// A row that the query found, with the values of the extra expressions.
 struct Scanned {
     seq: SeqId,
     row: Row,
@@ -281,8 +283,8 @@ struct Scanned {
 }
 
 impl Scan<'_> {
-    /// `SELECT _seq, columns, extra FROM table WHERE filter`.
-    /// The memory is to be kept as long as the rows.
+    /// Runs `SELECT _seq, columns, extra FROM table WHERE filter`. Keep the returned reservation for as long as the
+    /// rows.
     async fn rows(
         &self,
         call: &Call<'_>,
@@ -291,7 +293,7 @@ impl Scan<'_> {
         if work.has_changed(call.caller, self.table) {
             let id = &self.table.def.id;
             return Err(Error::unsupported(format!(
-                "searching `{id}` by other than its key after writing it in the same transaction"
+                "searching `{id}` other than by primary key after writing to it in the same transaction"
             )));
         }
         let columns = self.columns();
@@ -303,11 +305,13 @@ impl Scan<'_> {
             let extra = values.split_off(columns.len() + 1);
             let mut values = values.into_iter();
             let Some(Value::BigInt(seq)) = values.next() else {
-                return Err(Error::internal("a scan gave a row without its number"));
+                return Err(Error::internal(
+                    "a scan returned a row without its sequence number",
+                ));
             };
             let seq = SeqId(u64::try_from(seq).unwrap_or_default());
             if !seen.insert(seq) {
-                return Err(Error::internal("a scan gave a row twice"));
+                return Err(Error::internal("a scan returned a row twice"));
             }
             let mut row = vec![Value::Null; self.table.def.columns.len()];
             for (index, value) in columns.iter().zip(values) {
@@ -321,10 +325,10 @@ impl Scan<'_> {
         Ok((rows, memory))
     }
 
-    /// The columns to read, by their index.
+    /// Returns the indexes of the columns to read.
     fn columns(&self) -> Vec<usize> {
         let def = &self.table.def;
-        // Rows of a STREAM table are removed by their number.
+        // Rows of a STREAM table are deleted by sequence number, so their key is not needed.
         let is_needed = |index: &usize| match self.needed {
             Needed::Rows => true,
             Needed::Keys if self.required.looks_at(*index) => true,
@@ -357,7 +361,7 @@ impl Scan<'_> {
                 .enumerate()
                 .map(|(index, expr)| ast::SelectItem::ExprWithAlias {
                     expr: expr.clone(),
-                    // No column of a user begins with an underscore.
+                    // The alias cannot collide, because user columns never begin with an underscore.
                     alias: quoted(&format!("_value_{index}")),
                 });
         select.projection = std::iter::once(ast::SelectItem::UnnamedExpr(column(SEQ)))

@@ -18,14 +18,14 @@ use crate::request::statement_env::Call;
 use crate::statements::ddl::tables;
 use crate::statements::dml;
 
-/// Limits of a backfill, which has to finish within the statement's timeout.
+/// The size limits of a backfill, which has to finish within the statement's timeout.
 const ROWS_MAX: u64 = 100_000;
 const USERS_MAX: usize = 10_000;
 
-/// Concurrent updates share their fsyncs.
+/// The number of updates that run concurrently, so that they share fsyncs.
 const CONCURRENT_UPDATES: usize = 32;
 
-/// Whether the column's default differs per row or per user.
+/// Returns whether the column's default differs per row or per user.
 pub(super) fn is_needed(column: &ColumnDef) -> Result<bool, Error> {
     let default = kalam_sql::compile_default(column)?;
     Ok(default.is_some_and(|default| default.is_volatile() || default.reads_user()))
@@ -73,7 +73,7 @@ async fn complete(
     table: &Table,
     column: &ColumnDef,
 ) -> Result<(), Error> {
-    // Listed again: a user may have written a first row before the column was added.
+    // List the scopes again, because a user may have written their first row before the column was added.
     let scopes = scopes(call, table, column).await?;
     let update = Prepared::of(&update_statement(table, column))?;
     for scopes in scopes.chunks(CONCURRENT_UPDATES) {
@@ -110,7 +110,7 @@ async fn run_update(call: &Call<'_>, update: &Prepared, scope: &Scope) -> Result
     Ok(())
 }
 
-/// The slices that have rows. Fails if they cannot be backfilled.
+/// Returns the scopes that have rows. Fails if they cannot be backfilled.
 async fn scopes(call: &Call<'_>, table: &Table, column: &ColumnDef) -> Result<Vec<Scope>, Error> {
     let reject = |reason: &str| Err(rejection(table, column, reason.to_owned()));
     let snapshot = call.inner.engine.snapshot();

@@ -42,7 +42,7 @@ pub(crate) async fn bind_to(call: &Call<'_>, table: &TableDef) -> Result<(), Err
     Ok(())
 }
 
-/// The response to a schema change: `message`, and the dependent views that cannot be read after the change.
+/// Returns the result of a schema change: `message`, plus a warning for each dependent view that can no longer be read.
 pub(crate) async fn report(
     call: &Call<'_>,
     mut message: String,
@@ -74,7 +74,7 @@ pub(crate) async fn report(
     call.message(message)
 }
 
-/// The result columns of a view, which is planned but not run.
+/// Plans a view without running it, and returns its result columns.
 pub(crate) async fn fields(call: &Call<'_>, view: &TableId) -> Result<Vec<Field>, Error> {
     let query = format!("SELECT * FROM \"{}\".\"{}\"", view.namespace, view.name);
     let query = kalam_sql::parse_query(&query)?;

@@ -1,5 +1,5 @@
-//! What `*` means in a view that names its columns: those that there are when the view is made. Written out, they still
-//! fit the names when a table has grown.
+//! Expands `*` in a view that has a column list, using the columns that exist when the view is created. The query then
+//! still matches the column list after columns are added to a table.
 
 use datafusion::common::{Column, TableReference};
 use kalam_dialect::{folded, name_subqueries};
@@ -11,13 +11,13 @@ use crate::context::statement_context::StatementContext;
 use crate::error::Error;
 use crate::request::statement_env::Call;
 
-/// Writes out every wildcard that gives columns of the whole query.
+/// Expands every wildcard that contributes to the query's result columns.
 pub(super) async fn write_out(
     call: &Call<'_>,
     context: &StatementContext,
     query: &mut Query,
 ) -> Result<(), Error> {
-    // Their columns need a name to stand after.
+    // Subqueries need an alias, so that their columns can be qualified.
     name_subqueries(query);
     let mut selects = Vec::new();
     let with = query.with.clone();
@@ -41,7 +41,7 @@ pub(super) async fn write_out(
     Ok(())
 }
 
-/// The parts of a query that give its rows, each with what WITH names there.
+/// Collects the SELECTs that produce the query's rows, each with the CTEs that are in scope for it.
 fn collect<'q>(
     body: &'q mut SetExpr,
     with: Option<&With>,
@@ -66,7 +66,7 @@ fn collect<'q>(
     }
 }
 
-/// `SELECT item FROM …` as in `select`.
+/// Returns `SELECT item FROM …` with the FROM clause of `select`.
 fn only(item: SelectItem, select: &Select, with: Option<With>) -> Result<Query, Error> {
     let mut query = *kalam_sql::parse_query("SELECT 1")?;
     let SetExpr::Select(alone) = query.body.as_mut() else {
@@ -78,7 +78,7 @@ fn only(item: SelectItem, select: &Select, with: Option<With>) -> Result<Query, 
     Ok(query)
 }
 
-/// A column of a wildcard as one would write it.
+/// Returns the expression for one column of a wildcard.
 fn named(column: Column, options: &WildcardAdditionalOptions) -> Expr {
     let replaced = options
         .opt_replace
