@@ -1,9 +1,9 @@
-# Everything that a developer types. `setup` installs what is missing, so each of these works in a fresh clone.
+# The development commands. Each installs its missing dependencies, so it works in a fresh clone.
 
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/kalamdb/target
 export PATH := $(HOME)/.cache/kalamdb/node/node_modules/.bin:$(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 
-# Snapshots are those of this folder, also if the target folder holds tests that were compiled in another clone.
+# Use this clone's snapshot files, even if the target directory holds tests that were compiled in another clone.
 export INSTA_WORKSPACE_ROOT := $(CURDIR)
 
 CARGO_TEST := $(shell PATH="$(PATH)" sh -c 'command -v cargo-nextest' >/dev/null 2>&1 && echo 'nextest run' || echo test)
@@ -16,7 +16,7 @@ setup: setup-rust setup-js
 setup-rust setup-js setup-ui: setup-%:
 	@scripts/setup.sh $*
 
-# The Admin UI, which the server compiles in. It is built only when its sources change, since the server follows it.
+# The server embeds the Admin UI. The UI is rebuilt only when its sources change, because that recompiles the server.
 UI_SOURCES := package-lock.json ui/index.html ui/vite.config.ts $(shell find ui/src link-ts/src link-wasm/src link-core/src)
 
 ui: ui/dist/index.html.gz
@@ -25,21 +25,21 @@ ui/dist/index.html.gz: $(UI_SOURCES) | setup-ui
 	npm run --silent --workspace kalam-link build
 	npm run --silent --workspace ui build
 
-# Development profile. With all members and their examples, Cargo chooses the features of dependencies as it does for
-# `make test`, so that both use the same compiled ones.
+# Runs a development build. With `--workspace --examples`, Cargo enables the same dependency features as for
+# `make test`, so both commands share the compiled dependencies.
 run: export KALAMDB_DATA_DIR ?= $(CURDIR)/data
 run: setup-rust ui
 	cargo build --locked --workspace --bins --examples
-	@echo "KalamDB keeps its data in $(KALAMDB_DATA_DIR); root's first password is in $(KALAMDB_DATA_DIR)/root-credential."
-	@echo "It answers at http://$${KALAMDB_SERVER_HOST:-127.0.0.1}:$${KALAMDB_SERVER_PORT:-8080} once it says so, with the Admin UI at /ui; make shell opens a prompt there. Ctrl-C stops it."
+	@echo "KalamDB stores its data in $(KALAMDB_DATA_DIR). The initial password of root is in $(KALAMDB_DATA_DIR)/root-credential."
+	@echo "It will listen on http://$${KALAMDB_SERVER_HOST:-127.0.0.1}:$${KALAMDB_SERVER_PORT:-8080}, with the Admin UI at /ui. Run 'make shell' for a SQL shell. Press Ctrl-C to stop."
 	@exec "$(CARGO_TARGET_DIR)/debug/kalamdb-server"
 
-# A prompt at the server of this machine, or whatever ARGS say: `make shell ARGS="--url https://…"`.
+# Opens a SQL shell on the local server. ARGS passes options: `make shell ARGS="--url https://…"`.
 shell: setup-rust
 	@cargo build --quiet --locked --workspace --bins --examples
 	@exec "$(CARGO_TARGET_DIR)/debug/kalam" $(ARGS)
 
-# The page of docs/examples/chat, for the server of `make run`.
+# Serves the web app in docs/examples/chat, which connects to the server of `make run`.
 chat: setup-rust setup-js
 	npm run --silent --workspace kalam-link build
 	npm run --workspace kalam-example-chat dev
@@ -49,7 +49,7 @@ test: test-rust test-wasm test-js
 test-rust: setup-rust ui
 	cargo $(CARGO_TEST) --workspace --locked
 
-# The client core must compile for browsers, without a runtime in its dependency tree, and do there what it does here.
+# The client core must compile to WebAssembly without depending on a runtime, and must pass its tests there.
 test-wasm: setup-rust setup-js
 	cargo check --locked --package kalam-link-core --target $(WASM)
 	@tree=$$(cargo tree --locked --package kalam-link-core --target $(WASM) --edges normal --prefix none) && \
@@ -60,7 +60,7 @@ test-wasm: setup-rust setup-js
 	CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_RUNNER=wasm-bindgen-test-runner cargo test --locked \
 		--package kalam-link-core --package kalam-link-wasm --lib --tests --target $(WASM)
 
-# The npm package and the Admin UI against the server of `make run`, in Node and in Chromium.
+# Tests the npm package and the Admin UI in Node and Chromium, against a development build of the server.
 test-js: setup-rust setup-js ui
 	cargo build --quiet --locked --workspace --bins --examples
 	npm run --silent --workspace kalam-link build
@@ -81,12 +81,13 @@ check-js: setup-rust setup-js
 	npm run --silent --workspace kalam-link check
 	npm run --silent --workspace ui check
 
-# Binaries that leave this machine have RocksDB inside, and no path to the one of `setup`: RUSTFLAGS, even empty, replaces it.
+# Release binaries must run on other machines, so they link RocksDB statically. Setting RUSTFLAGS, even to an empty
+# value, removes the rpath to the prebuilt library.
 release: setup-rust ui
 	ROCKSDB_COMPILE=1 RUSTFLAGS="$$RUSTFLAGS" cargo build --release --locked --package kalam-server --package kalam-cli --package kalam-bench
 	@echo "built kalamdb-server, kalam and kalam-bench in $(CARGO_TARGET_DIR)/release"
 
-# What is given to others: optimised as a whole, without symbols.
+# The binaries for distribution: built with link-time optimisation, and stripped.
 dist: setup-rust ui
 	packaging/build.sh dist/programs
 	@echo "built kalamdb-server, kalam and (on Linux) kalam-bench in dist/programs"

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# Installs what building KalamDB needs and this machine lacks. Changes nothing when all of it is there.
-# Knows Debian and Ubuntu; elsewhere it says what to install.
+# Installs the missing build dependencies of KalamDB. Changes nothing if they are all installed.
+# Supports Debian and Ubuntu. On other systems, it prints what to install.
 #   scripts/setup.sh        everything
-#   scripts/setup.sh rust   what the server and its tests need
-#   scripts/setup.sh js     what the npm packages need
-#   scripts/setup.sh ui     what builds the Admin UI: the same without a browser
-#   scripts/setup.sh wasm   only what compiles the core of kalam-link; installs no package of the system
+#   scripts/setup.sh rust   the dependencies of the server and its tests
+#   scripts/setup.sh js     the dependencies of the npm packages and their tests
+#   scripts/setup.sh ui     the same without a browser, which is enough to build the Admin UI
+#   scripts/setup.sh wasm   only the tools that compile kalam-link's WebAssembly; installs no system packages
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# The oldest Node that the tools run with, and the one that is taken if there is none.
+# The minimum Node version, and the versions that are installed if Node is missing or too old.
 NODE_MAJOR=20
 NODE_INSTALLED=22
 NPM_INSTALLED=10
@@ -35,14 +35,14 @@ has_libclang() {
         compgen -G '/usr/lib/llvm-*/lib/libclang*.so*' >/dev/null
 }
 
-# Ubuntu has its own names for Chromium.
+# Ubuntu uses different package names for Chromium.
 on_ubuntu() { grep -qs '^ID=ubuntu' /etc/os-release; }
 
 missing_packages() {
     has c++ && has cc && has ar || echo build-essential
     if wants rust; then
         has_libclang || echo libclang-dev
-        # Makes system calls fail in tests of durability.
+        # The durability tests use strace to make system calls fail.
         has strace || echo strace
     fi
     if wants js || wants ui; then
@@ -50,7 +50,7 @@ missing_packages() {
         has npm || echo npm
     fi
     if wants js; then
-        # Tests in a real browser, and what drives it for those of the core.
+        # Some tests run in a real browser. Those of the client core also need a WebDriver.
         local browser=chromium driver=chromium-driver
         on_ubuntu && browser=chromium-browser driver=chromium-chromedriver
         has chromium || has chromium-browser || has google-chrome || echo "$browser"
@@ -76,18 +76,18 @@ install_packages() {
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${packages[@]}" >&2
 }
 
-# Where tests and chromedriver find each other. Containers and bare systems may lack it.
+# The tests connect to chromedriver through `localhost`, which containers and minimal systems may not resolve.
 has_localhost() { getent hosts localhost >/dev/null; }
 name_localhost() {
     say "adding localhost to /etc/hosts"
     echo '127.0.0.1 localhost' | as_root tee -a /etc/hosts >/dev/null
 }
 
-# The values of a key of rust-toolchain.toml, separated by spaces.
+# Prints the values of a key in rust-toolchain.toml, separated by spaces.
 toolchain_setting() { sed -n "s/^$1 = //p" rust-toolchain.toml | tr -d '[]",'; }
 
-# True if the toolchain of rust-toolchain.toml is there with each of its components and targets. Reads rustup's own
-# records: asking rustup costs a tenth of a second a question.
+# Succeeds if the toolchain of rust-toolchain.toml is installed with all its components and targets. Reads rustup's
+# files directly, because each rustup command takes a tenth of a second.
 has_toolchain() {
     local channel=$1 sysroot records
     sysroot=$(rustc "+$channel" --print sysroot 2>/dev/null) || return 1
@@ -109,14 +109,15 @@ install_toolchain() {
     rustup toolchain install "$channel" --profile minimal --no-self-update "${wanted[@]}" >&2
 }
 
-# RocksDB's C++ is most of a first build, and conda-forge has it compiled. .cargo/config.toml includes this file.
+# Compiling RocksDB would dominate the first build, so conda-forge's build is used if possible. .cargo/config.toml
+# includes this file.
 compiled_config=.cargo/compiled.toml
 
-# The version that librocksdb-sys would compile stands behind its own: 0.19.0+11.8.1.
+# The RocksDB version is the build metadata of the librocksdb-sys version: 0.19.0+11.8.1.
 rocksdb_version() { locked_version librocksdb-sys | sed 's/.*+//'; }
 rocksdb_home() { echo "$HOME/.cache/kalamdb/rocksdb-$(rocksdb_version)"; }
 
-# True if the library is there with everything that it loads.
+# Succeeds if the library and all libraries that it loads are installed.
 has_rocksdb() {
     local needs
     needs=$(ldd "$(rocksdb_home)/lib/librocksdb.so.$(rocksdb_version)" 2>&1) && [[ $needs != *'not found'* ]]
@@ -128,12 +129,12 @@ install_rocksdb() {
     rm -rf "$(rocksdb_home)"
     micromamba create --quiet --yes --prefix "$(rocksdb_home)" --override-channels --channel conda-forge \
         "rocksdb=$(rocksdb_version)=*default" >&2 && has_rocksdb && return
-    say "no compiled RocksDB to be had: cargo compiles it (ROCKSDB_COMPILE=1 skips this attempt)"
+    say "no prebuilt RocksDB is available, so cargo will compile it (ROCKSDB_COMPILE=1 skips this attempt)"
     return 1
 }
 
-# Programs find the library, and the newer C++ library beside it, by a path that is linked into them. RUSTFLAGS would
-# replace that path.
+# Binaries find the library, and the newer C++ runtime next to it, through an rpath. Setting RUSTFLAGS would override
+# that rpath.
 choose_rocksdb() {
     local own_choice=${ROCKSDB_COMPILE:-}${ROCKSDB_LIB_DIR:-}${RUSTFLAGS+set}${CARGO_ENCODED_RUSTFLAGS+set} config
     if [ -n "$own_choice" ] || ! { has_rocksdb || install_rocksdb; }; then
@@ -150,7 +151,7 @@ rustflags = [\"-C\", \"link-arg=-Wl,-rpath,$(rocksdb_home)/lib\"]"
 
 node_major() { node --version 2>/dev/null | sed 's/^v//; s/\..*//'; }
 
-# Distributions ship a Node that is too old for the tools: take one of the npm registry then, for this project alone.
+# Some distributions ship a Node that is too old. This installs one from the npm registry, for this project only.
 install_node() {
     local arch
     case $(uname -m) in
@@ -164,7 +165,7 @@ install_node() {
     ln -sf "../node-linux-$arch/bin/node" "$node_home/node_modules/.bin/node"
 }
 
-# What makes JavaScript of the core's wasm: in exactly the version of the library.
+# wasm-bindgen generates the JavaScript bindings. The CLI must have exactly the same version as the library.
 bindgen_version() { locked_version wasm-bindgen; }
 has_bindgen() { [ "$(wasm-bindgen --version 2>/dev/null)" = "wasm-bindgen $(bindgen_version)" ]; }
 install_bindgen() {
@@ -172,7 +173,7 @@ install_bindgen() {
     cargo install --quiet --version "$(bindgen_version)" --target-dir "${CARGO_TARGET_DIR:-target}/tools" wasm-bindgen-cli >&2
 }
 
-# conda-forge has it compiled.
+# Prefers conda-forge's build to compiling wasm-pack.
 install_wasm_pack() {
     local home=$HOME/.cache/kalamdb/wasm-pack bin=${CARGO_HOME:-$HOME/.cargo}/bin
     say "installing wasm-pack $WASM_PACK"
@@ -184,7 +185,7 @@ install_wasm_pack() {
     fi
 }
 
-# node_modules keeps a copy of the lock file that it was made from.
+# node_modules keeps a copy of the lock file that it was installed from.
 has_npm_packages() { cmp -s package-lock.json node_modules/.kalamdb-lock; }
 
 install_npm_packages() {

@@ -1,3 +1,3 @@
-//! Tests of the workspace as a whole, in the crate that compiles fastest.
+//! Tests of the repository as a whole. They are in this crate because it compiles quickly.
 
 mod tidy;

@@ -1,5 +1,5 @@
-//! Rules that hold for every file of the repository: who imports whom, how long a file may be, which tests and which
-//! pages must exist. `docs/architecture.md` and `docs/style.md` give the reasons.
+//! Repository checks: allowed imports, file lengths, required tests and required documentation. `docs/architecture.md`
+//! and `docs/style.md` give the reasons for the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +16,7 @@ mod sources;
 
 const SOURCE_LINES_MAX: usize = 800;
 
-/// Folders without files of ours.
+/// Directories that contain only generated or third-party files.
 const SKIPPED_FOLDERS: [&str; 7] = [
     ".git",
     "target",
@@ -27,12 +27,13 @@ const SKIPPED_FOLDERS: [&str; 7] = [
     "snapshots",
 ];
 
-/// Asked at run time: a test that was compiled in another clone must not read that clone's files.
+/// Returns the root of the repository. The path is read at run time, because the test may have been compiled in another
+/// clone.
 fn root() -> PathBuf {
-    Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo says where the package is"))
+    Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets the package directory"))
         .join("../..")
         .canonicalize()
-        .expect("the workspace is two folders up")
+        .expect("the workspace is two directories up")
 }
 
 /// A text file of the repository.
@@ -42,15 +43,15 @@ struct File {
     text: String,
 }
 
-/// Every file with one of these extensions (or exact names), in order of path.
+/// Returns every file with one of these extensions or exact names, sorted by path.
 fn files(wanted: &[&str]) -> Vec<File> {
     let root = root();
     let mut found = Vec::new();
     let mut folders = vec![root.clone()];
     while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("a folder of the repository is readable") {
+        for entry in fs::read_dir(&folder).expect("a directory of the repository is readable") {
             let path = entry
-                .expect("a folder of the repository is readable")
+                .expect("a directory of the repository is readable")
                 .path();
             let name = path
                 .file_name()
@@ -142,7 +143,7 @@ fn cargo_lock_has_one_copy_of_what_datafusion_pins() {
     check(&violations);
 }
 
-/// The page of error codes: what HTTP answers, and what the socket says.
+/// Splits the error code reference into its HTTP part and its WebSocket part.
 fn pages_of_errors(page: &str) -> (String, &str) {
     let start = page
         .find("\n## The WebSocket\n")
@@ -155,7 +156,7 @@ fn pages_of_errors(page: &str) -> (String, &str) {
     (format!("{before}{after}"), section)
 }
 
-/// Codes in tables, each with the cell after it.
+/// Returns the error codes in the page's tables, each with the text of the next column.
 fn documented(page: &str) -> BTreeMap<&str, &str> {
     page.lines()
         .filter_map(|line| {

@@ -1,8 +1,8 @@
-//! Links of the documents.
+//! Checks that the links in the documentation resolve.
 
 use super::{check, files, root};
 
-/// Targets of `[text](target)` outside code blocks, with their line.
+/// Returns the line number and target of each `[text](target)` link outside code blocks.
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut in_code = false;
@@ -22,7 +22,7 @@ fn links(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// The anchor that a heading has on the usual hosts.
+/// Returns the anchor that GitHub generates for a heading.
 fn anchor(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase();
     text.chars()
@@ -47,7 +47,7 @@ fn links_of_documents_resolve() {
             let there = if path.is_empty() {
                 here
             } else {
-                here.parent().expect("a file lies in a folder").join(path)
+                here.parent().expect("a file has a parent").join(path)
             };
             if !there.exists() {
                 violations.push(format!(

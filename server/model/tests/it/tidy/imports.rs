@@ -1,10 +1,10 @@
-//! Who may import whom: section 4 of `docs/architecture.md`, compared with the manifests.
+//! Checks each crate's dependencies against the layers that `docs/architecture.md` describes.
 
 use cargo_metadata::{DependencyKind, MetadataCommand, Package};
 
 use super::{check, files, root};
 
-/// What a crate of ours may import.
+/// The workspace crates and the heavy dependencies that one crate may depend on.
 struct Allowed {
     package: &'static str,
     ours: &'static [&'static str],
@@ -129,7 +129,7 @@ const TABLE: [Allowed; 15] = [
     },
 ];
 
-/// Dependencies that cost compile time or bring I/O: each crate names those that it may have.
+/// Dependencies that are slow to compile or that do I/O. A crate may use only those that its row lists.
 const HEAVY: [&str; 24] = [
     "arrow",
     "async-std",
@@ -157,7 +157,7 @@ const HEAVY: [&str; 24] = [
     "web-sys",
 ];
 
-/// All that the client core may depend on.
+/// The only dependencies that the client core may have.
 const LINK_CORE_DEPENDENCIES: [&str; 5] =
     ["base64", "rmp-serde", "serde", "serde_json", "thiserror"];
 
@@ -171,7 +171,7 @@ fn packages() -> Vec<Package> {
         .packages
 }
 
-/// Names of what `package` is compiled with outside tests.
+/// Returns the names of the dependencies of `package`, without its dev-dependencies.
 fn imports(package: &Package) -> Vec<&str> {
     let shipped = |kind| matches!(kind, DependencyKind::Normal | DependencyKind::Build);
     package
@@ -203,7 +203,7 @@ fn imports_point_downwards_only() {
     check(&violations);
 }
 
-/// Files under these folders that use one of these words.
+/// Returns a violation for each use of one of `words` in a file under `directories`.
 fn uses(folders: &[&str], words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files(&["rs"])
@@ -262,13 +262,13 @@ fn every_crate_is_named_after_its_folder_and_shares_the_lints() {
             folder => format!("kalam-{folder}"),
         };
         if package.name.as_str() != expected {
-            violations.push(format!("{} lies in folder {folder}", package.name));
+            violations.push(format!("{} is in the directory {folder}", package.name));
         }
         let manifest =
             std::fs::read_to_string(&package.manifest_path).expect("a manifest is readable");
         if !manifest.contains("[lints]\nworkspace = true") {
             violations.push(format!(
-                "{} does not take the lints of the workspace",
+                "{} does not inherit the workspace lints",
                 package.name
             ));
         }

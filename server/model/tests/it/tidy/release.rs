@@ -1,8 +1,8 @@
-//! Names and versions that files repeat because they must work by themselves.
+//! Checks the repository URL and the versions that standalone files have to repeat.
 
 use super::{check, files, read};
 
-/// The first value of a key in a TOML file.
+/// Returns the first value of a key in a TOML file.
 fn setting(path: &str, key: &str) -> String {
     let start = format!("{key} = ");
     let text = read(path);
@@ -26,10 +26,7 @@ fn every_address_of_the_project_follows_cargo_toml() {
                 .skip(1)
                 .all(|rest| rest.starts_with(name))
             {
-                violations.push(format!(
-                    "{} names another place than {host}{name}",
-                    file.path
-                ));
+                violations.push(format!("{} has a URL other than {host}{name}", file.path));
             }
         }
     }

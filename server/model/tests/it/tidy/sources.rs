@@ -1,8 +1,8 @@
-//! What source files look like: length, comments, names.
+//! Checks the length, comments and names of source files.
 
 use super::{SOURCE_LINES_MAX, check, files};
 
-/// Lines before the tests that a file may end with.
+/// Counts the lines before the file's trailing test module.
 fn lines_without_tests(text: &str) -> usize {
     let lines: Vec<&str> = text.lines().collect();
     let tests = lines
@@ -50,15 +50,15 @@ fn modules_with_children_are_files_beside_a_folder() {
     check(
         &stray
             .iter()
-            .map(|file| format!("{} should be a file beside its folder", file.path))
+            .map(|file| format!("{} should be a file next to its directory", file.path))
             .collect::<Vec<_>>(),
     );
 }
 
-/// The part of `line` that is a comment.
+/// Returns the comment part of `line`.
 fn comment(line: &str) -> Option<&str> {
     let at = line.find("//")?;
-    // `https://` and the like.
+    // Skip URLs such as `https://`.
     if line[..at].ends_with(':') {
         None
     } else {
@@ -66,8 +66,8 @@ fn comment(line: &str) -> Option<&str> {
     }
 }
 
-/// Words that mean something today and nothing in a year: numbers of tasks, phases, milestones and tickets, and notes
-/// about work that is not done.
+/// Returns the first word that will be outdated in a year: a reference to a numbered task, phase, milestone or ticket,
+/// or a marker for unfinished work.
 fn plan_code(comment: &str) -> Option<String> {
     let words: Vec<&str> = comment
         .split(|c: char| !(c.is_alphanumeric() || c == '-' || c == '#'))
@@ -120,10 +120,7 @@ fn no_test_is_ignored() {
     let mut violations = Vec::new();
     for file in files(&["rs"]) {
         if file.text.contains(attribute) {
-            violations.push(format!(
-                "{} ignores a test: mend it or remove it",
-                file.path
-            ));
+            violations.push(format!("{} ignores a test: fix it or remove it", file.path));
         }
     }
     check(&violations);
