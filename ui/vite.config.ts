@@ -4,7 +4,7 @@ import { gzipSync } from "node:zlib";
 import react from "@vitejs/plugin-react";
 import { defineConfig, type Plugin } from "vitest/config";
 
-/** The server holds every file once, as browsers take it. */
+/** Keeps only the gzipped files, so that the server embeds each file once, in the encoding that browsers request. */
 const gzipOnly: Plugin = {
   name: "gzip-only",
   writeBundle({ dir = "dist" }, bundle) {
@@ -21,15 +21,15 @@ export default defineConfig({
   plugins: [react(), gzipOnly],
   resolve: { alias: { "~": join(import.meta.dirname, "src") } },
   build: {
-    // The first versions with `light-dark()`.
+    // The first browser versions that support `light-dark()`.
     target: ["chrome123", "firefox125", "safari17.5"],
-    // The content security policy allows no `data:` addresses.
+    // The content security policy does not allow `data:` URLs.
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
     license: { fileName: "assets/licenses.txt" },
   },
   server: { proxy: { "/v1": { target: "http://127.0.0.1:8080", ws: true } } },
-  // Nothing is bounded in time but what never ends.
+  // The timeouts are generous because they only exist to catch hangs.
   test: {
     testTimeout: 300_000,
     hookTimeout: 120_000,

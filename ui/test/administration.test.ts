@@ -4,7 +4,7 @@ import { PASSWORD, World } from "./support/world";
 
 const world = new World(CHAT);
 
-test("users are created, changed, dropped and restored, and the logs tell", async () => {
+test("creates, alters, drops and restores a user, and shows it in the logs", async () => {
   const root = await world.visit("/users");
   const stored = () =>
     world.cells(
@@ -17,10 +17,10 @@ test("users are created, changed, dropped and restored, and the logs tell", asyn
     Email: "neil@example.com",
   });
   await root.confirm("Create user", "CREATE USER 'o''neil' WITH PASSWORD $1");
-  await root.press("Role of o'neil");
+  await root.press("Role for o'neil");
   await root.fill({ Role: "service" });
   await root.confirm("Change role", "SET ROLE service");
-  await root.press("Password of o'neil");
+  await root.press("Password for o'neil");
   await root.fill({ Password: "Another-123456" });
   await root.confirm("Change password", "SET PASSWORD $1");
   await root.press("Drop o'neil");
@@ -52,7 +52,7 @@ test("users are created, changed, dropped and restored, and the logs tell", asyn
   await root.sees(`started address=${new URL(world.server.url).host}`);
 });
 
-test("live queries and sessions are killed", async () => {
+test("kills live queries and sessions", async () => {
   const alice = world.client("alice");
   alice.setAutoReconnect(false);
   const [killed, other] = [
@@ -85,7 +85,7 @@ test("live queries and sessions are killed", async () => {
   await alice.disconnect();
 });
 
-test("a table is flushed and compacted, a storage checked", async () => {
+test("flushes and compacts a table, and checks a storage", async () => {
   await world
     .client("alice")
     .query("INSERT INTO chat.messages (id) VALUES (1)");
@@ -114,7 +114,7 @@ test("a table is flushed and compacted, a storage checked", async () => {
   await root.inspect("storage");
 });
 
-test("settings, the API and metrics are those of this server", async () => {
+test("shows the server's settings, API and metrics", async () => {
   const root = await world.visit("/settings");
   await root.sees("server.host");
   await root.inspect("settings");
@@ -149,7 +149,7 @@ test("settings, the API and metrics are those of this server", async () => {
   await root.sees("Go to Live");
   await root.inspect("palette");
   await root.keys("Escape");
-  await root.command("Switch dark and light");
+  await root.command("Toggle dark mode");
   await root.page.reload();
   await expect
     .poll(() =>
@@ -158,12 +158,12 @@ test("settings, the API and metrics are those of this server", async () => {
     .toBe("dark");
 });
 
-test("a user has their own rows and no screens of administrators, also behind the menu of a phone", async () => {
+test("a regular user sees only their own rows and no admin screens, including on a phone", async () => {
   await world
     .client("alice")
     .query("INSERT INTO chat.messages (id) VALUES (1) ON CONFLICT DO NOTHING");
   const alice = await world.visit("/users", "alice");
-  await alice.sees("No such screen for your role");
+  await alice.sees("Screen not found or not available to your role");
   expect(
     await alice.field("Screens").getByRole("link").allInnerTexts(),
   ).toEqual(["SQL Studio", "Live", "Data", "Sessions", "API"]);

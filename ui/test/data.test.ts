@@ -4,7 +4,7 @@ import { World } from "./support/world";
 
 const world = new World(CHAT);
 
-test("pages, sorts and filters", async () => {
+test("paginates, sorts and filters rows", async () => {
   const root = await world.visit("/data");
   const firstId = () => expect.poll(async () => (await root.rows())[0]?.[0]);
   await root.press("messages user", "link");
@@ -32,7 +32,7 @@ test("pages, sorts and filters", async () => {
   await root.sees("36 rows");
 });
 
-test("inserts, edits and deletes as another user, each after showing its SQL", async () => {
+test("inserts, edits and deletes as another user, previewing each statement", async () => {
   const root = await world.visit("/data/chat/messages");
   const stored = () =>
     world.cells(
@@ -67,7 +67,7 @@ test("inserts, edits and deletes as another user, each after showing its SQL", a
   await root.sees("Rows 1–200");
 });
 
-test("deletes one of two equal events of a STREAM table", async () => {
+test("deletes one of two identical rows in a STREAM table", async () => {
   await world.root.query(
     "INSERT INTO chat.typing VALUES (1, 'mei'), (1, 'mei')",
   );
@@ -77,13 +77,13 @@ test("deletes one of two equal events of a STREAM table", async () => {
   expect(await world.cells("SELECT * FROM chat.typing")).toEqual([[1, "mei"]]);
 });
 
-test("creates, alters and drops a table by form", async () => {
+test("creates, alters and drops a table through forms", async () => {
   const root = await world.visit("/data");
   await root.press("New table");
   await root.fill({
     "Table name": "orders",
     Namespace: "shop",
-    Kind: "SHARED",
+    "Table type": "SHARED",
     "Column name": "user",
   });
   await root.press("Add column");
@@ -119,7 +119,7 @@ test("creates, alters and drops a table by form", async () => {
   expect(await world.cells("SHOW TABLES IN shop")).toEqual([]);
 });
 
-test("a dropped file makes a table; one that does not fit writes nothing", async () => {
+test("creates a table from a dropped file, and writes nothing from an invalid file", async () => {
   const root = await world.visit("/data");
   const lines = Array.from(
     { length: 8_000 },
@@ -135,8 +135,8 @@ test("a dropped file makes a table; one that does not fit writes nothing", async
   await root.confirm("Import", "INSERT INTO");
 
   await root.drop("wrong.csv", "first_name,score,extra\na,1,x\nb,many,y");
-  await root.sees("Choose where “extra” goes");
-  await root.fill({ extra: "(leave out)" });
+  await root.sees("Choose a target column for “extra”");
+  await root.fill({ extra: "(skip)" });
   await root.sees("Row 2, score: “many” is not a number");
   await root.keys("Escape");
 

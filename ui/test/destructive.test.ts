@@ -48,7 +48,7 @@ test.each([
   expect(await find(sql)).toEqual([]);
 });
 
-test("SQL Studio runs nothing of a destructive script until it is confirmed", async () => {
+test("SQL Studio does not run any part of a destructive script until it is confirmed", async () => {
   const root = await world.visit("/sql");
   const ids = () => world.cells("SELECT id FROM notes ORDER BY id");
   await root.run(

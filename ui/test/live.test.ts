@@ -5,7 +5,7 @@ import { World } from "./support/world";
 
 const world = new World(CHAT);
 
-test("rows flash, changes are logged, and a pause holds them back", async () => {
+test("highlights and logs changes, and buffers them while paused", async () => {
   const root = await world.visit("/sql");
   await root.fill({
     SQL: "SELECT id, author, body FROM chat.messages WHERE room_id = 1 ORDER BY id DESC",
@@ -36,18 +36,18 @@ test("rows flash, changes are logged, and a pause holds them back", async () => 
   await expect.poll(() => world.cells("SELECT * FROM system.live")).toEqual([]);
 });
 
-test("an aggregate is read again and says so; a write is never run", async () => {
+test("polls an aggregate query and never runs a write", async () => {
   const root = await world.visit("/live");
   await root.run("SELECT 1; DELETE FROM chat.rooms WHERE true");
-  await root.sees("Live watches one SELECT");
+  await root.sees("Live accepts a single SELECT");
   await root.run("SELECT count(*) FROM chat.rooms");
-  await root.sees("Read every second");
+  await root.sees("Polling every second");
   await root.seesRows([["3"]]);
   await world.root.query("INSERT INTO chat.rooms VALUES (4, 'random')");
   await root.seesRows([["4"]]);
 });
 
-test("under 1,000 changes a second it takes keys, and is right at the end", async () => {
+test("stays responsive at 1,000 changes per second and ends with the correct rows", async () => {
   await world.root.query(
     "CREATE TABLE scores (id INT PRIMARY KEY, points INT); INSERT INTO scores SELECT n, 0 FROM generate_series(0, 999) AS numbers(n)",
   );
@@ -94,7 +94,7 @@ test("under 1,000 changes a second it takes keys, and is right at the end", asyn
   console.log(
     `${commits * 10} changes in ${Math.round(performance.now() - began)} ms; between frames: median ${gaps[gaps.length >> 1]} ms, longest ${gaps.at(-1)} ms`,
   );
-  // High enough for all rows to be in the document.
+  // Make the grid tall enough to render every row.
   await root.page.getByRole("grid").evaluate((grid) => {
     grid.style.minHeight = "33000px";
   });

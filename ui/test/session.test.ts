@@ -6,7 +6,7 @@ import { World } from "./support/world";
 
 const world = new World("", { KALAMDB_JWT_ACCESS_SECONDS: "6" });
 
-test("the first run leads from the password to a table, within the budgets of bytes", async () => {
+test("guides a new user from sign-in to a first table, within the bundle size budgets", async () => {
   const root = await Visitor.open(world.browser, `${world.server.url}/ui`);
   root.expectedFailures = /status of 401/;
   const fetched = async () => {
@@ -45,7 +45,7 @@ test("the first run leads from the password to a table, within the budgets of by
   expect(studio).toBeLessThanOrEqual(400_000);
 });
 
-test("typed text outlasts a reload, the end of a token, a restart and the end of the session", async () => {
+test("drafts survive a reload, token expiry, a server restart and a revoked session", async () => {
   await world.root.query("CREATE TABLE drafts (id INT PRIMARY KEY, body TEXT)");
   const alice = await world.visit("/data/default/drafts", "alice");
   alice.expectedFailures =
@@ -89,7 +89,7 @@ test("typed text outlasts a reload, the end of a token, a restart and the end of
   expect(await alice.field("SQL").textContent()).not.toContain("kept");
 });
 
-test("the page has a strict policy, and assets come with or without gzip", async () => {
+test("serves a strict content security policy, and assets with or without gzip", async () => {
   const get = (path: string, headers = {}) =>
     fetch(world.server.url + path, { headers });
   const page = await get("/ui/data/a/b");

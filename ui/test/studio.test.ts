@@ -8,7 +8,7 @@ const world = new World(CHAT, {
   KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS: "600000",
 });
 
-test("completes from the schema, also of a table that was just created", async () => {
+test("autocompletes from the schema, including a newly created table", async () => {
   const root = await world.visit("/sql");
   await root.run("CREATE TABLE chat.fresh (id INT PRIMARY KEY, mileage INT)");
   await root.sees("created successfully");
@@ -30,7 +30,7 @@ test("completes from the schema, also of a table that was just created", async (
   }
 });
 
-test("runs several statements, a selection, the statement at the cursor and parameters, each tab its own", async () => {
+test("runs several statements, a selection, the statement at the cursor and parameters, separately in each tab", async () => {
   const root = await world.visit("/sql");
   await root.run("SELECT '😀;' AS a;\nSELECT 2 AS b");
   await root.seesRows([["2"]]);
@@ -61,7 +61,7 @@ test("runs several statements, a selection, the statement at the cursor and para
   expect(await root.field("$2").inputValue()).toBe("it's");
 });
 
-test("saved queries and history are in another browser, and not another user's; EXPLAIN is a tree", async () => {
+test("saved queries and history are private and follow the user across browsers; EXPLAIN renders as a tree", async () => {
   const root = await world.visit("/sql");
   await root.run("CREATE USER 'bob' WITH PASSWORD 'not-for-the-history'");
   await root.sees("User 'bob' created");
@@ -109,7 +109,7 @@ test("saved queries and history are in another browser, and not another user's; 
   ).toEqual([]);
 });
 
-test("formats, and shows an error with its place, its hint and the results before it", async () => {
+test("formats SQL, and shows an error with its location, its hint and earlier results", async () => {
   const root = await world.visit("/sql");
   root.expectedFailures = /status of 40[04]/;
   await root.fill({ SQL: "select id,name from chat.rooms" });
@@ -128,7 +128,7 @@ test("formats, and shows an error with its place, its hint and the results befor
   await root.sees("Go to line 3, column 16");
 });
 
-test("cancel ends the statement on the server", async () => {
+test("cancelling stops the statement on the server", async () => {
   const root = await world.visit("/sql");
   const metrics = async () =>
     (await fetch(`${world.server.url}/metrics`)).text();
@@ -141,7 +141,7 @@ test("cancel ends the statement on the server", async () => {
   await expect.poll(metrics).toMatch(/^kalamdb_sql_running 0/m);
 });
 
-test("a million rows scroll to their middle and their end", async () => {
+test("scrolls to the middle and the end of a million rows", async () => {
   const root = await world.visit("/sql");
   await root.run(
     "SELECT n, 'row ' || n AS label FROM generate_series(1, 1000000) AS numbers(n) ORDER BY n",
@@ -162,7 +162,7 @@ test("a million rows scroll to their middle and their end", async () => {
   expect((await root.rows()).length).toBeLessThan(50);
 });
 
-test("every type is shown, exported and imported as it is, and stored text stays text", async () => {
+test("every type survives display, export and import, and stored text is never interpreted", async () => {
   const columns =
     "(id BIGINT PRIMARY KEY, t TEXT, j JSON, y BYTES, n DECIMAL(30,4), ts TIMESTAMP, dt DATETIME, d DATE, c TIME, b BOOLEAN, f DOUBLE, u UUID, e EMBEDDING(2))";
   await world.root.query(`CREATE TABLE kinds ${columns}; CREATE TABLE copied ${columns};

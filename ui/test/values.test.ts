@@ -74,7 +74,7 @@ test("a quoted empty CSV cell is NULL where the type has no empty value, and NUL
   expect(await world.cells("SELECT * FROM quoted")).toEqual([[1, null, ""]]);
 });
 
-test("a table made from JSON keeps strings as text", async () => {
+test("a table created from JSON keeps strings as text", async () => {
   const root = await world.visit("/data");
   await root.drop(
     "versions.json",
@@ -148,7 +148,7 @@ test("every screen shows times in UTC and says so", async () => {
   await root.seesRows([["1", "2026-01-31 23:30:00Z"]]);
 
   await root.press("Watch live");
-  await root.sees("None yet");
+  await root.sees("No changes yet");
   await root.seesRows([["1", "2026-01-31 23:30:00Z"]]);
   const before = Date.now();
   await world.root.query("DELETE FROM times WHERE id = 1");
@@ -181,7 +181,7 @@ test("every screen shows times in UTC and says so", async () => {
   await root.inspect("metrics-utc");
 });
 
-/** Every `hh:mm:ss` from then until now. */
+/** Returns every `hh:mm:ss` from the given time until now. */
 function utcSecondsSince(epochMs: number): string[] {
   return Array.from({ length: (Date.now() - epochMs) / 1000 + 2 }, (_, at) =>
     new Date(epochMs + at * 1000).toISOString().slice(11, 19),

@@ -29,7 +29,7 @@ export function App(): ReactNode {
   );
 }
 
-/** Each user has a client and a cache of their own. */
+/** Provides a separate client and query cache for each signed-in user. */
 function Connected({ user, role }: { user: string; role: string }): ReactNode {
   const [client] = useState(() =>
     createClient({
@@ -40,7 +40,7 @@ function Connected({ user, role }: { user: string; role: string }): ReactNode {
       reconnect: { delayMaxMs: 3_000 },
     }),
   );
-  // A browser without a network still reaches a server on its own machine.
+  // Sends requests even when the browser reports being offline, because a server on localhost is still reachable.
   const [cache] = useState(
     () =>
       new QueryClient({

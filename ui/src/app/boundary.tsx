@@ -2,7 +2,7 @@ import { Component, type ReactNode, Suspense } from "react";
 import { Button } from "~/components/button";
 import { ErrorBox } from "~/components/states";
 
-/** Around code that is fetched late, which fails while the server is away and after it was upgraded. */
+/** An error boundary for lazily loaded code, which fails to load while the server is down or after an upgrade. */
 export class Boundary extends Component<
   { fallback?: ReactNode; children: ReactNode },
   { error?: Error }

@@ -35,16 +35,18 @@ export function Layout({ isOffline }: { isOffline: boolean }): ReactNode {
       <main id="content" tabIndex={-1}>
         {isOffline && (
           <output className="banner">
-            The connection to the server is lost. Reconnecting… What you type is
-            kept.
+            Connection to the server lost. Reconnecting… Your input is saved.
           </output>
         )}
         <Boundary key={screen?.path} fallback={<Loading />}>
           {screen ? (
             <screen.Page />
           ) : (
-            <Empty icon={Compass} title="No such screen for your role">
-              Choose one from the menu, or sign in as a dba.
+            <Empty
+              icon={Compass}
+              title="Screen not found or not available to your role"
+            >
+              Choose a screen from the menu, or sign in as a dba.
             </Empty>
           )}
         </Boundary>
@@ -72,7 +74,7 @@ function Sidebar({
   const signOut = () => session.signOut().catch(notify);
   useCommands([
     { name: "Command palette", keys: "K", isUnlisted: true, run: onPalette },
-    { name: "Switch dark and light", run: toggleTheme },
+    { name: "Toggle dark mode", run: toggleTheme },
     { name: "Sign out", run: signOut },
   ]);
   return (
@@ -113,7 +115,7 @@ function Sidebar({
         <Button
           look="quiet"
           icon={SunMoon}
-          label="Switch dark and light"
+          label="Toggle dark mode"
           onClick={toggleTheme}
         />
         <Button look="quiet" icon={LogOut} label="Sign out" onClick={signOut} />

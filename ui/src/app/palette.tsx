@@ -35,7 +35,7 @@ export function Palette({ onClose }: { onClose: () => void }): ReactNode {
           onValueChange={setSearch}
         />
         <Menu.Empty className="none">
-          Nothing has that name. Try fewer letters.
+          No matches. Try a shorter search.
         </Menu.Empty>
         <Menu.List>
           {Object.entries(groups).map(([heading, commands]) => {
@@ -53,7 +53,7 @@ export function Palette({ onClose }: { onClose: () => void }): ReactNode {
                       className="item"
                       value={name}
                       onSelect={() => {
-                        // The focus goes back first, so that the command can move it.
+                        // Close the dialog first. Closing restores the focus, which the command may then move.
                         flushSync(onClose);
                         run();
                       }}

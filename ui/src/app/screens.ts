@@ -1,4 +1,4 @@
-// Every screen. Its code is fetched when it is first opened.
+// The list of screens. Each screen's code is loaded when the screen is first opened.
 import {
   Braces,
   Cable,
@@ -15,6 +15,7 @@ import {
 import { type ComponentType, lazy } from "react";
 import { type Role, useConnection } from "~/lib/connection";
 
+/** A top-level screen, with its route and the lowest role that may open it. */
 export interface Screen {
   path: string;
   name: string;
@@ -112,7 +113,7 @@ const SCREENS = [
   ),
 ];
 
-/** Those of the user's role. */
+/** Returns the screens that the user's role may open. */
 export function useScreens(): Screen[] {
   const { isAtLeast } = useConnection();
   return SCREENS.filter(({ role }) => isAtLeast(role));

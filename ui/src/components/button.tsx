@@ -4,7 +4,7 @@ import type { ComponentProps, ReactNode } from "react";
 interface Props extends ComponentProps<"button"> {
   icon?: LucideIcon;
   look?: "primary" | "danger" | "quiet";
-  /** Its name, where its text does not say enough or it has none. */
+  /** The accessible name and tooltip, for a button whose text is missing or ambiguous. */
   label?: string;
 }
 

@@ -1,6 +1,6 @@
 import type { ReactNode } from "react";
 
-/** What may scroll has to be reachable by keyboard. */
+/** A scrollable region. It is focusable so that keyboard users can scroll it. */
 export function Scrolling({
   label,
   className,

@@ -5,12 +5,12 @@ import { Button } from "./button";
 interface Props {
   title: string;
   look?: "wide" | "palette";
-  /** Without it the dialog stays. */
+  /** The close handler. If it is omitted, the user cannot dismiss the dialog. */
   onClose?: () => void;
   children: ReactNode;
 }
 
-/** The browser keeps the focus inside, and gives it back afterwards. */
+/** A native modal dialog. The browser traps the focus inside it and restores the focus when it closes. */
 export function Dialog({ title, look, onClose, children }: Props): ReactNode {
   const element = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {

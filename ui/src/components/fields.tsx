@@ -9,7 +9,7 @@ interface Control<T> {
 interface Labelled {
   label: string;
   hint?: string;
-  /** The label is for screen readers only. */
+  /** Hides the label visually, but keeps it for screen readers. */
   compact?: boolean;
 }
 
@@ -58,7 +58,7 @@ export function TextField({
   );
 }
 
-/** Keeps line breaks. Enter submits the form, Shift+Enter begins a line. */
+/** A multiline text field. Enter submits the form, and Shift+Enter inserts a line break. */
 export function LinesField({
   label,
   hint,
@@ -143,7 +143,7 @@ export function CheckField({
   );
 }
 
-/** One of a few views. */
+/** A segmented control that selects one of a few views. */
 export function Switcher<T extends string>({
   label,
   options,

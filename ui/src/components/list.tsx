@@ -7,16 +7,16 @@ interface Props<T> {
   label: string;
   items: readonly T[];
   keyOf: (item: T) => string;
-  /** By heading. */
+  /** The cell renderers, keyed by column heading. */
   columns: Record<string, (item: T) => ReactNode>;
   actions?: false | ((item: T) => ReactNode);
-  /** What to do if there are none. */
+  /** The text for an empty list. It should suggest a next step. */
   empty: string;
-  /** Whether a search finds what a long list leaves out. */
+  /** Whether the screen has a search field. If so, a long list is truncated. */
   isSearched?: boolean;
 }
 
-/** A short table of things with buttons. On a narrow screen each is a block. */
+/** A short table with action buttons in each row. On a narrow screen, each row is laid out as a block. */
 export function List<T>({
   label,
   items,
@@ -62,7 +62,7 @@ export function List<T>({
       </table>
       {shown.length < items.length && (
         <p className="none">
-          There are more than {LIST_ROWS_MAX}. Search to find the others.
+          Showing the first {LIST_ROWS_MAX}. Search to find the rest.
         </p>
       )}
     </Scrolling>

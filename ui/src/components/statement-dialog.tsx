@@ -12,9 +12,9 @@ export interface Closable {
 
 interface Props extends Closable {
   title: string;
-  /** The text of the button that runs it. */
+  /** The label of the submit button. */
   action: string;
-  /** Throws what the form still lacks. */
+  /** Builds the statement. If the form is incomplete, it throws an error that tells the user what is missing. */
   sql: () => string;
   params?: unknown[];
   isDangerous?: boolean;
@@ -23,7 +23,7 @@ interface Props extends Closable {
   children?: ReactNode;
 }
 
-/** A form that shows its SQL before it runs it. */
+/** A form dialog that previews its SQL statement before running it. */
 export function StatementDialog({
   action,
   sql,
@@ -74,7 +74,7 @@ export function StatementDialog({
   );
 }
 
-/** The text, unless the field is empty. */
+/** Returns the trimmed text of a required field. Throws if the field is blank. */
 export function required(text: string, what: string): string {
   if (text.trim() === "") throw new Error(`Enter ${what}.`);
   return text.trim();

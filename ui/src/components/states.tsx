@@ -1,4 +1,4 @@
-// What stands in the place of content that is loading, missing or failed.
+// Placeholders for the loading, empty and error states.
 import type { UseQueryResult } from "@tanstack/react-query";
 import { KalamError } from "kalam-link";
 import type { LucideIcon } from "lucide-react";
@@ -45,7 +45,7 @@ export function ErrorBox({
   const known = error instanceof KalamError ? error : undefined;
   const hint =
     known?.code === "UNREACHABLE"
-      ? "check that the server runs, then try again"
+      ? "check that the server is running, then try again"
       : known?.hint;
   return (
     <div className="error" role="alert">
@@ -59,7 +59,7 @@ export function ErrorBox({
   );
 }
 
-/** What was read before stays while the server is away, and with it whatever is being typed into it. */
+/** Renders a query's data. Earlier data stays on screen while the server is unreachable, so unsaved input survives. */
 export function Loaded<T>({
   query,
   children,

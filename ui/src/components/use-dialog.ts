@@ -1,6 +1,6 @@
 import { type ReactNode, useState } from "react";
 
-/** The dialog that a screen has open, and the functions that open and close one. */
+/** Returns a screen's open dialog, and functions to open and close a dialog. */
 export function useDialog(): {
   dialog: ReactNode;
   show: (dialog: ReactNode) => void;

@@ -1,4 +1,4 @@
-/** What a function gives, or what it throws. */
+/** Calls a function and returns its result, or the error that it throws. */
 export function attempt<T>(make: () => T): T | Error {
   try {
     return make();

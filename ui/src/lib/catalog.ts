@@ -1,4 +1,4 @@
-// The namespaces, tables and columns that the user may see.
+// Loads the namespaces, tables and columns that are visible to the user.
 import { type UseQueryResult, useQuery } from "@tanstack/react-query";
 import type { KalamClient } from "kalam-link";
 import { useConnection } from "./connection";
@@ -7,7 +7,7 @@ import { identifier, tableName } from "./sql-text";
 export interface Table {
   namespace: string;
   name: string;
-  /** The full name, as SQL writes it. */
+  /** The qualified name, quoted for use in SQL. */
   id: string;
   kind: "USER" | "SHARED" | "STREAM" | "VIEW" | "SYSTEM VIEW";
   columns: { name: string; type: string }[];

@@ -1,6 +1,7 @@
-// Cells as the wire has them, and the one text of each: shown, edited, exported and read back.
+// Converts values from the wire format to text. Each value has one text form for display, editing, export and import.
 import type { DataType, Field, QueryAnswer } from "kalam-link";
 
+/** The values of one row, in column order and in the wire format. */
 export type Cells = readonly unknown[];
 
 export interface RowSet {
@@ -21,7 +22,7 @@ export function rowSetOf(answer: QueryAnswer, statement = 0): RowSet {
       !rows.some(isRounded)
     )
       continue;
-    // A number does not hold the microseconds of the year 9999; the client's objects have them as text.
+    // A JavaScript number cannot hold microseconds up to the year 9999. The client's row objects have them as strings.
     const namesakes = fields
       .slice(0, index)
       .filter((field) => field.name === name).length;
@@ -39,7 +40,7 @@ export function typeName(type: DataType): string {
     : `EMBEDDING(${type.Embedding})`;
 }
 
-/** `2026-01-31 12:30:00.25`, of microseconds since 1970 or of ISO 8601. */
+/** Formats microseconds since 1970, or an ISO 8601 string, as `2026-01-31 12:30:00.25`. */
 export function timestampText(cell: number | bigint | string): string {
   if (typeof cell === "string")
     return cell.replace("T", " ").replace(/\.?0*Z$/, "");
@@ -58,7 +59,7 @@ export function hex(bytes: Iterable<number>, separator = ""): string {
   );
 }
 
-/** `null` for NULL. */
+/** Returns the text form of a value, or `null` for NULL. */
 export function cellText(cell: unknown, type: DataType): string | null {
   if (cell === null || cell === undefined) return null;
   switch (type) {
@@ -80,7 +81,7 @@ export function cellText(cell: unknown, type: DataType): string | null {
   }
 }
 
-/** The start of {@link cellText}, for a grid. It ends in an ellipsis if the value continues. */
+/** Returns the start of {@link cellText} for display in a grid, with an ellipsis if it was truncated. */
 export function cellPreview(cell: unknown, type: DataType): string | null {
   const text = cellText(
     Array.isArray(cell) ? cell.slice(0, PREVIEW_CHARS_MAX) : cell,

@@ -1,11 +1,11 @@
-// What the current screen can do: listed in the command palette, and run by its keys.
+// The registry of the current screen's commands, which backs the command palette and the keyboard shortcuts.
 import { useEffect, useRef } from "react";
 
 export interface Command {
   name: string;
-  /** Pressed with Ctrl or ⌘: `Enter`, `Shift+F`. */
+  /** The shortcut without its Ctrl or ⌘ modifier, such as `Enter` or `Shift+F`. */
   keys?: string;
-  /** The palette leaves it out. */
+  /** Hides the command from the palette. */
   isUnlisted?: boolean;
   run: () => void;
 }
@@ -46,5 +46,5 @@ function runShortcut(event: KeyboardEvent): void {
   if (!event.repeat) command.run();
 }
 
-// Before the editor sees the keys.
+// Listen in the capture phase, so that shortcuts take precedence over the editor's key bindings.
 addEventListener("keydown", runShortcut, { capture: true });

@@ -1,10 +1,10 @@
-// Who is signed in, and the client that speaks for them.
+// The browser session, and the React context that provides the signed-in user and their client.
 import { BrowserSession, type KalamClient } from "kalam-link";
 import { createContext, useContext } from "react";
 
 export const session = new BrowserSession();
 
-/** From the fewest rights to the most. */
+/** The roles, from least to most privileged. */
 export const ROLES = ["user", "service", "dba", "system"] as const;
 export type Role = (typeof ROLES)[number];
 
@@ -12,7 +12,7 @@ export interface Connection {
   client: KalamClient;
   user: string;
   role: string;
-  /** Decides what is offered. The server decides what is allowed. */
+  /** Checks the user's role. This only controls what the UI shows: the server enforces permissions. */
   isAtLeast: (role: Role) => boolean;
 }
 
@@ -22,6 +22,6 @@ export const ConnectionContext = createContext<Connection | undefined>(
 
 export function useConnection(): Connection {
   const connection = useContext(ConnectionContext);
-  if (!connection) throw new Error("nobody is signed in");
+  if (!connection) throw new Error("no user is signed in");
   return connection;
 }

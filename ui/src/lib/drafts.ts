@@ -1,4 +1,4 @@
-// What was typed is written to the browser's storage at once, for each user apart, and shared by all windows.
+// Saves unsubmitted input to `localStorage` on every change. Drafts are stored per user and shared between windows.
 import { useConnection } from "./connection";
 import { notify } from "./notices";
 import { Store, useStore } from "./store";
@@ -13,10 +13,10 @@ addEventListener("storage", ({ key }) => {
   if (key) drafts.get(key)?.set(read(key));
 });
 
-/** `undefined` forgets the draft. */
+/** A draft's setter. Passing `undefined` deletes the draft. */
 export type SetDraft<T> = (next: T | undefined | ((before: T) => T)) => void;
 
-/** Like `useState`, but it outlasts a reload. Not for passwords. */
+/** Works like `useState`, but the value survives a page reload. Never use it for passwords. */
 export function useDraft<T>(name: string, initial: T): [T, SetDraft<T>] {
   const key = `kalam-draft/${useConnection().user}/${name}`;
   const store = (drafts.get(key) ?? new Store(read(key))) as Store<
@@ -33,7 +33,7 @@ export function useDraft<T>(name: string, initial: T): [T, SetDraft<T>] {
     } catch {
       notify(
         new Error(
-          "The browser's storage is full: a reload would lose this text. Close some query tabs.",
+          "Browser storage is full, so this text will be lost if you reload. Close some query tabs.",
         ),
       );
     }
@@ -44,14 +44,14 @@ export function useDraft<T>(name: string, initial: T): [T, SetDraft<T>] {
 export interface Form<T> {
   values: T;
   set: (changes: Partial<T>) => void;
-  /** The properties of the control of one field. */
+  /** Returns the `value` and `onChange` props for one field's control. */
   bind: <K extends keyof T>(
     field: K,
   ) => { value: T[K]; onChange: (value: T[K]) => void };
   forget: () => void;
 }
 
-/** Only changed fields are kept, so the others follow `initial`. */
+/** Keeps a form's values in a draft. Only edited fields are stored, so the other fields track `initial`. */
 export function useForm<T extends object>(name: string, initial: T): Form<T> {
   const [changed, setChanged] = useDraft<Partial<T>>(name, {});
   const values = { ...initial, ...changed };

@@ -1,4 +1,4 @@
-// The rows on the screen as a file. No statement runs again for it.
+// Exports the displayed rows as CSV, JSON or Parquet, without running the query again.
 import type { SchemaElement } from "hyparquet";
 import { parquetWriteBuffer } from "hyparquet-writer";
 import type { DataType, Field } from "kalam-link";
@@ -11,7 +11,7 @@ export function exported(set: RowSet, format: ExportFormat): Blob {
   return new Blob({ CSV: csv, JSON: json, Parquet: parquet }[format](set));
 }
 
-/** Files have bytes in base64, like those of `kalam export`. */
+/** Returns a value's text for a file. Bytes are encoded as base64, as in `kalam export`. */
 function fileText(cell: unknown, type: DataType): string | null {
   if (type !== "Bytes" || cell === null) return cellText(cell, type);
   return btoa(
@@ -19,7 +19,7 @@ function fileText(cell: unknown, type: DataType): string | null {
   );
 }
 
-/** NULL is an empty cell and empty text is `""`. The byte order mark tells Excel the encoding. */
+/** Writes CSV. NULL is an empty field and the empty string is `""`. The byte order mark tells Excel the encoding. */
 function csv({ fields, rows }: RowSet): BlobPart[] {
   const quote = (text: string) =>
     /^\s*$|[",;|\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
@@ -38,7 +38,7 @@ function csv({ fields, rows }: RowSet): BlobPart[] {
   ];
 }
 
-/** BIGINT and DECIMAL are strings, which no reader rounds. */
+/** Writes JSON. BIGINT and DECIMAL values are written as strings, so that parsers do not round them. */
 function json({ fields, rows }: RowSet): BlobPart[] {
   const names = distinctNames(fields).map((name) => JSON.stringify(name));
   const value = (cell: unknown, type: DataType) => {

@@ -1,4 +1,4 @@
-// Figures for people.
+// Formats numbers, sizes, durations and times for display.
 
 export function count(number: number | string): string {
   return Number(number).toLocaleString("en", { maximumFractionDigits: 1 });
@@ -19,14 +19,14 @@ export function duration(ms: number): string {
   return ms >= 1 || ms === 0 ? `${count(ms)} ms` : `${count(ms * 1000)} µs`;
 }
 
-/** `2026-01-31 12:30 UTC`. Every screen shows UTC, so that its times can be compared with query results and logs. */
+/** Formats a time as `2026-01-31 12:30 UTC`. Every screen uses UTC, so that times match query results and logs. */
 export function moment(iso: string | null): string {
   return iso
     ? `${new Date(iso).toISOString().slice(0, 16).replace("T", " ")} UTC`
     : "–";
 }
 
-/** `12:30:05 UTC`. */
+/** Formats a time as `12:30:05 UTC`. */
 export function timeOfDay(epochMs: number): string {
   return `${new Date(epochMs).toISOString().slice(11, 19)} UTC`;
 }

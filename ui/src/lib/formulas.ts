@@ -1,4 +1,5 @@
-// Text that a spreadsheet would run as a formula. An apostrophe before it keeps it text there, as in `kalam export --excel`.
+// Prevents CSV formula injection. Text that a spreadsheet would evaluate gets a leading apostrophe, as in
+// `kalam export --excel`.
 
 const FORMULA = /^[' ]*[=+\-@\t\r\n]/;
 

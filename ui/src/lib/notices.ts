@@ -6,7 +6,7 @@ export const notice = new Store<{ text: string; isError: boolean } | undefined>(
   undefined,
 );
 
-/** Says how an action went. An error stays until it is dismissed. */
+/** Shows a toast with the outcome of an action. An error stays visible until it is dismissed. */
 export function notify(outcome: string | Error): void {
   const isError = outcome instanceof Error;
   const shown = { text: isError ? outcome.message : outcome, isError };
@@ -21,7 +21,7 @@ export function copy(text: string): void {
   else
     notify(
       new Error(
-        "The browser lets only pages with HTTPS copy. Select the text instead.",
+        "The browser allows clipboard access only over HTTPS. Select the text and copy it manually.",
       ),
     );
 }

@@ -1,4 +1,4 @@
-// The queries that are open in SQL Studio and in Live. Other screens hand theirs over here.
+// The queries that are open in SQL Studio and Live. Other screens use these hooks to open a query there.
 import { useLocation } from "wouter";
 import { type Form, useDraft, useForm } from "./drafts";
 import type { QueryText } from "./parameters";
@@ -11,7 +11,7 @@ export interface QueryTab extends QueryText {
 export interface QueryTabs {
   tabs: QueryTab[];
   active: QueryTab;
-  /** Shows it in SQL Studio. */
+  /** Opens a query in a tab and navigates to SQL Studio. */
   open: (query?: Partial<Omit<QueryTab, "id">>) => void;
   select: (id: string) => void;
   change: (id: string, changes: Partial<QueryTab>) => void;
@@ -56,7 +56,7 @@ export function useQueryTabs(): QueryTabs {
   };
 }
 
-/** What the editor of Live holds, and the query that is being watched. */
+/** Returns the Live screen's draft: the editor's contents and the query that is being watched. */
 export function useLiveForm(): Form<QueryText & { watched: QueryText | null }> {
   return useForm("live", {
     sql: "",

@@ -1,19 +1,20 @@
-// The values of `$1`, `$2`, … as people type them.
+// Finds query parameters (`$1`, `$2`, …) and parses the values that the user types for them.
 
+/** A query and its unparsed parameter values. */
 export interface QueryText {
   sql: string;
   params: string[];
 }
 
-/** More fields would not fit on a screen; the server names a parameter that is missing. */
+/** More fields would not fit on the screen. Beyond this limit, the server reports the missing parameter. */
 const FIELDS_MAX = 100;
 
-/** The source of a regular expression, for the flag `s`, that matches a string in any of its forms or a quoted name. */
+/** A regular expression source that matches any string literal or quoted identifier. It needs the `s` flag. */
 export const QUOTED_TEXT =
   /\b[eE]'(?:\\.|[^'\\])*'?|'[^']*'?|"[^"]*"?|(\$(?:[A-Za-z_]\w*)?\$).*?(?:\1|$)/
     .source;
 
-/** Strings, quoted names and comments are matched so that what they hold is skipped. */
+/** Matches parameters. It also matches strings, quoted identifiers and comments, so that their contents are skipped. */
 const PIECES = new RegExp(
   String.raw`${QUOTED_TEXT}|--[^\n]*|/\*.*?(?:\*/|$)|\$(\d+)`,
   "gs",
@@ -26,7 +27,10 @@ export function parameterCount(sql: string): number {
   return Math.min(highest, FIELDS_MAX);
 }
 
-/** JSON is read as JSON and `'text'` as in SQL; all else is text, as is a number that JavaScript would change. */
+/**
+ * Parses a typed value as JSON, or as a SQL string if it is in single quotes. Anything else is a string, including a
+ * number that JavaScript would round.
+ */
 export function parameterValue(typed: string): unknown {
   if (/^'.*'$/s.test(typed)) return typed.slice(1, -1).replaceAll("''", "'");
   if (/^(null|true|false)$/i.test(typed))
@@ -43,7 +47,7 @@ export function parameterValue(typed: string): unknown {
   }
 }
 
-/** What {@link parameterValue} reads as this value. */
+/** Returns the text that {@link parameterValue} parses to this value. */
 export function parameterText(value: unknown): string {
   return typeof value === "string" && parameterValue(value) === value
     ? value

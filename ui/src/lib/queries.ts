@@ -1,4 +1,4 @@
-// Statements and the cache of their answers.
+// React Query hooks that run SQL statements and cache their results.
 import {
   keepPreviousData,
   type UseMutationResult,
@@ -19,7 +19,7 @@ export interface Statement {
 
 interface ReadOptions {
   params?: unknown[];
-  /** Reads again at this pace while the page is visible. */
+  /** The interval at which to refetch while the page is visible. */
   everyMs?: number;
 }
 
@@ -42,7 +42,7 @@ function objectsOf<T>(answer: QueryAnswer): T[] {
   return answer.rows<T>();
 }
 
-/** Rows as objects. BIGINT and times are text. */
+/** Returns a query's rows as objects. BIGINT values and timestamps are strings. */
 export function useRows<T>(
   sql: string,
   options: ReadOptions = {},
@@ -50,7 +50,7 @@ export function useRows<T>(
   return useAnswer(sql, options, objectsOf<T>);
 }
 
-/** Rows for a grid. */
+/** Returns a query's rows in the form that a grid takes. */
 export function useRowSet(
   sql: string,
   options: ReadOptions = {},
@@ -58,10 +58,10 @@ export function useRowSet(
   return useAnswer(sql, options, rowSetOf);
 }
 
-/** Of a statement whose answer has no message. */
+/** The number of SQL characters shown in the toast when the response has no message. */
 const SHOWN_CHARS = 80;
 
-/** Runs a statement that changes something, says so, and has the screen read again. */
+/** Returns a mutation that runs a statement, shows a toast on success, and refetches the screen's queries. */
 export function useChange(): UseMutationResult<QueryAnswer, Error, Statement> {
   const { client } = useConnection();
   const cache = useQueryClient();
@@ -73,7 +73,7 @@ export function useChange(): UseMutationResult<QueryAnswer, Error, Statement> {
   });
 }
 
-/** The condition that one of the columns holds the text of `$1`, in any case. */
+/** Returns a SQL condition that searches the columns for `$1`, ignoring case. */
 export function searching(columns: string): string {
   return `strpos(lower(concat_ws(' ', ${columns})), lower(trim($1))) > 0`;
 }

@@ -1,6 +1,7 @@
-// Names and values as SQL writes them. Whatever a user typed or stored gets into a statement through these, or as a parameter.
+// Quotes SQL identifiers and literals. To prevent SQL injection, user input and stored values must reach a statement
+// through these functions or as parameters.
 
-/** Words that mean something else where a name may stand. */
+/** Reserved words, which must be quoted when used as identifiers. */
 const RESERVED = new Set(
   `all and any array as asc between both by case cast check column constraint create cross current_catalog current_date
   current_schema current_time current_timestamp current_user default desc distinct else end except exists false fetch for foreign from full group having
@@ -35,7 +36,10 @@ export function isNumberType(type: string): boolean {
   return /^(SMALLINT|INT|BIGINT|FLOAT|DOUBLE|DECIMAL)/.test(type);
 }
 
-/** The text of a cell as a value of an SQL type. Throws if it is none; times, JSON and ranges are the server's to check. */
+/**
+ * Converts text to a SQL literal of the given type, and throws if the text is invalid. Times, JSON and numeric ranges
+ * are left for the server to validate.
+ */
 export function literal(text: string | null, type: string): string {
   if (text === null) return "NULL";
   if (isTextType(type)) return quoted(text);

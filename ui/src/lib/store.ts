@@ -1,6 +1,6 @@
 import { useSyncExternalStore } from "react";
 
-/** A value outside of React that components follow. */
+/** An observable value that lives outside React. Components subscribe to it with `useStore`. */
 export class Store<T> {
   #value: T;
   readonly #listeners = new Set<() => void>();

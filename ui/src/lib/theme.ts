@@ -3,7 +3,7 @@ import { Store } from "./store";
 const KEY = "kalam-theme";
 const system = matchMedia("(prefers-color-scheme: dark)");
 
-/** `dark` or `light`: the system's, until somebody chooses. */
+/** The current theme, `dark` or `light`. It follows the system setting until the user chooses one. */
 export const theme = new Store("light");
 
 function apply(): void {

@@ -1,4 +1,4 @@
-/** Made-up rows that look like an application's. */
+/** The schema and sample data of a small chat application. */
 export const CHAT = `
 CREATE NAMESPACE chat;
 CREATE SHARED TABLE chat.rooms (id INT PRIMARY KEY, name TEXT NOT NULL) WITH (ACCESS_LEVEL = 'PUBLIC');

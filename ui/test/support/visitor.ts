@@ -1,5 +1,5 @@
-// Somebody who uses the UI by keyboard alone: a control that Tab does not reach fails the test. So does an error in the
-// console, which is where violations of the content security policy appear, and a request to another origin.
+// Drives the UI with the keyboard only, so a test fails if Tab cannot reach a control. A test also fails on a request
+// to another origin, and on a console error, which is how content security policy violations are reported.
 import { readFileSync } from "node:fs";
 import axe from "axe-core";
 import type { Browser, Locator, Page } from "playwright-core";
@@ -7,7 +7,7 @@ import { expect, onTestFinished } from "vitest";
 
 const TABS_MAX = 150;
 const WIDE = { width: 1280, height: 800 };
-/** `zoomed` is what 200 % leave of `wide`. */
+/** The viewport sizes. `zoomed` is equivalent to `wide` at 200% zoom. */
 const SIZES = {
   narrow: { width: 390, height: 800 },
   zoomed: { width: 640, height: 400 },
@@ -16,7 +16,7 @@ const SIZES = {
 
 export class Visitor {
   readonly page: Page;
-  /** Chromium itself logs each request that fails. A test that provokes some names them. */
+  /** The console errors to ignore. Chromium logs every failed request, including those that a test causes. */
   expectedFailures: RegExp | undefined;
 
   private constructor(page: Page) {
@@ -202,7 +202,10 @@ export class Visitor {
     );
   }
 
-  /** In both themes and all sizes: nothing sticks out, and axe finds nothing serious. `KALAM_SCREENSHOTS` names a folder for pictures. */
+  /**
+   * Checks both themes and all viewport sizes for horizontal overflow and for serious accessibility violations.
+   * If `KALAM_SCREENSHOTS` is set, it saves screenshots to that directory.
+   */
   async inspect(name: string): Promise<void> {
     const { page } = this;
     await page.evaluate(`window.axe ? 0 : (() => { ${axe.source} })()`);
@@ -224,7 +227,7 @@ export class Visitor {
             { message: view },
           )
           .toEqual([]);
-        // Colours do not depend on the size, nor the layout on the theme.
+        // Two axe runs are enough, because colors do not depend on the size and the layout does not depend on the theme.
         if (size === (colorScheme === "dark" ? "narrow" : "wide")) {
           const { violations } = await page.evaluate<axe.AxeResults>(
             "axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => ({ violations }))",

@@ -1,4 +1,4 @@
-// A server and a browser for each test file.
+// The fixture that starts a server and a browser for each test file.
 import { Auth, createClient, type KalamClient } from "kalam-link";
 import type { Browser } from "playwright-core";
 import { afterAll, beforeAll } from "vitest";
@@ -35,12 +35,12 @@ export class World {
     });
   }
 
-  /** What the database holds, as on the wire. */
+  /** Runs a query as root and returns its rows in the wire format. */
   async cells(sql: string): Promise<unknown[][]> {
     return (await this.root.query(sql)).results[0]?.rows ?? [];
   }
 
-  /** In a browser profile of its own. */
+  /** Opens a path in a new browser context and signs in. */
   async visit(path: string, user = "root"): Promise<Visitor> {
     const visitor = await Visitor.open(
       this.browser,

@@ -1,4 +1,4 @@
-// KalamDB's SQL for CodeMirror: its words, and completion from the catalog.
+// CodeMirror support for KalamDB's SQL dialect: keywords, and autocompletion from the catalog.
 import { type CompletionSource, ifNotIn } from "@codemirror/autocomplete";
 import { SQLDialect, sql } from "@codemirror/lang-sql";
 import type { Extension } from "@codemirror/state";
@@ -32,7 +32,7 @@ function columnsOf(table: Table) {
   }));
 }
 
-/** Where a name has no qualifier: tables by their full names, and the columns of those that the text mentions. */
+/** Completes unqualified names with full table names and with the columns of the tables that the query mentions. */
 function unqualifiedNames(tables: Table[]): CompletionSource {
   return ifNotIn(
     ["String", "LineComment", "BlockComment", "QuotedIdentifier"],

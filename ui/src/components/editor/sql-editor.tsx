@@ -42,7 +42,7 @@ const extensions: Extension = [
   closeBrackets(),
   autocompletion({ icons: false }),
   placeholder("SELECT * FROM …"),
-  // Tab does not indent: it leaves the editor, like any other field.
+  // Tab moves the focus out of the editor, as in any other field, instead of indenting.
   keymap.of([
     { key: "Tab", run: acceptCompletion },
     ...closeBracketsKeymap,
@@ -68,7 +68,7 @@ interface Props {
   view: RefObject<EditorView | null>;
 }
 
-/** The text of a query, and a field for each of its parameters. */
+/** The SQL editor, with an input field for each query parameter. */
 export function SqlEditor({
   query: { sql, params },
   onChange,
@@ -95,7 +95,7 @@ export function SqlEditor({
     return () => editor.destroy();
   }, [view]);
   useLayoutEffect(() => {
-    // Another window has typed.
+    // Apply edits that were made in another browser window.
     const shown = view.current?.state.doc.toString() ?? sql;
     if (shown !== sql)
       view.current?.dispatch({

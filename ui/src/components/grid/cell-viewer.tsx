@@ -28,12 +28,12 @@ function dump(bytes: Uint8Array): string {
   }
   if (bytes.length > DUMPED_BYTES_MAX)
     lines.push(
-      `… and ${plural(bytes.length - DUMPED_BYTES_MAX, "more byte")}. Copy gives all.`,
+      `… and ${plural(bytes.length - DUMPED_BYTES_MAX, "more byte")}. Use Copy to get the whole value.`,
     );
   return lines.join("\n");
 }
 
-/** The ways to look at a cell, the most fitting first. */
+/** Returns the available renderings of a value, with the most suitable one first. */
 function viewsOf(
   cell: unknown,
   { data_type: type }: Field,

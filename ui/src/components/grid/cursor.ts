@@ -1,11 +1,12 @@
 import type { KeyboardEvent } from "react";
 
+/** The position of the active cell in a grid. */
 export interface Cursor {
   row: number;
   column: number;
 }
 
-/** Where a key moves the cursor, as in a spreadsheet; nothing if it is no such key. */
+/** Returns the cursor position after a spreadsheet navigation key, or `undefined` for any other key. */
 export function moved(
   { row, column }: Cursor,
   event: KeyboardEvent,

@@ -17,7 +17,7 @@ function typeLabel(type: DataType): string {
   return type === "DateTime" ? "datetime, UTC" : typeName(type).toLowerCase();
 }
 
-/** Wide enough for the heading, and for the first and last rows. */
+/** Returns column widths that fit the heading and a sample of the first and last rows. */
 export function fittingWidths({ fields, rows }: RowSet): number[] {
   const sample = [...rows.slice(0, SAMPLED_ROWS), ...rows.slice(-SAMPLED_ROWS)];
   return fields.map(({ name, data_type }, index) => {

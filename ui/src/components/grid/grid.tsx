@@ -25,30 +25,31 @@ import { fittingWidths, GridHeader, type Sorting } from "./grid-header";
 import { useRowWindow } from "./row-window";
 import "./grid.css";
 
+/** The callbacks that make a grid editable. */
 export interface Editing {
   isSelected: (cells: Cells) => boolean;
   onSelect: (cells: Cells) => void;
   onDelete: (cells: Cells) => void;
-  /** False if the cell cannot be changed. */
+  /** Starts editing a cell. Returns false if the cell is read-only. */
   onEdit: (cells: Cells, column: number) => boolean;
-  /** What stands in a cell while it is edited. */
+  /** Returns the editor to render in a cell while the cell is being edited. */
   editorOf: (cells: Cells, column: number) => ReactNode;
 }
 
 interface Props {
   label: string;
   set: RowSet;
-  /** Rows on pages before this one. */
+  /** The number of rows on earlier pages. */
   rowsBefore?: number;
   sorting?: Sorting;
   editing?: Editing;
   /** Loads the whole value of a truncated cell. Returns `undefined` if the cell is not truncated. */
   complete?: (cells: Cells, column: number) => Promise<Cells> | undefined;
-  /** A row lights up once for each `id`. */
+  /** Returns the change to highlight a row for. The row flashes once for each `id`. */
   flashOf?: (cells: Cells) => { id: number; kind: string } | undefined;
 }
 
-/** Any number of rows: only those in view are in the document. */
+/** A virtualized data grid. Only the visible rows are in the DOM, so it handles any number of rows. */
 export function Grid({
   label,
   set,

@@ -1,19 +1,22 @@
-// Which rows of a long list are in view. Browsers limit the height of an element, so beyond that a pixel of the scroll bar
-// stands for several of the list.
+// Computes the visible rows of a virtualized list.
+//
+// Browsers limit the height of an element. For a list taller than that limit, one pixel of scrolling moves the list by
+// several pixels.
 import { type RefObject, useLayoutEffect, useState } from "react";
 
-/** As in grid.css. The header is as high as a row. */
+/** The height of a row and of the header. It must match grid.css. */
 const ROW_PX = 32;
-/** Firefox ends at 17 million, and zoom takes its share. */
+/** Firefox limits elements to 17 million pixels. The lower value leaves room for zooming. */
 const HEIGHT_PX_MAX = 6_000_000;
 const SPARE_ROWS = 6;
 
+/** The range of rows to render, and its position. */
 interface RowWindow {
   first: number;
   end: number;
-  /** Of the element that holds the rows. */
+  /** The height of the element that contains the rows. */
   height: number;
-  /** Where the first row stands in it. */
+  /** The position of the first rendered row within that element. */
   offset: number;
   rowsPerPage: number;
   reveal: (row: number) => void;

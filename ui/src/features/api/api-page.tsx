@@ -24,7 +24,7 @@ export function Page(): ReactNode {
     <>
       <PageHeader
         title="API"
-        about="The routes of this server, as it describes them"
+        about="HTTP endpoints, from this server's OpenAPI description"
       >
         <a href={ADDRESS} download>
           openapi.json
@@ -96,14 +96,14 @@ function RouteDetails({
       </summary>
       <div className="stack">
         {description && <p>{plain(description)}</p>}
-        <Code label={`Example of ${path}`}>{curl(route, body)}</Code>
+        <Code label={`Example request for ${path}`}>{curl(route, body)}</Code>
       </div>
-      {body && <Fields label={`Body of ${path}`} schema={body} />}
+      {body && <Fields label={`Request body for ${path}`} schema={body} />}
       <List
-        label={`Answers of ${path}`}
+        label={`Responses for ${path}`}
         items={Object.entries(responses)}
         keyOf={([status]) => status}
-        empty="No answers."
+        empty="No responses."
         columns={{
           status: ([status]) => status,
           answer: ([, answer]) => (
@@ -138,7 +138,7 @@ function Fields({
           </span>
         ),
         type: ([, field]) => <code>{typeText(field)}</code>,
-        meaning: ([, field]) => plain(field.description),
+        description: ([, field]) => plain(field.description),
       }}
     />
   );

@@ -1,4 +1,4 @@
-// The part of OpenAPI that the server's description uses.
+// Types and helpers for the subset of OpenAPI that the server's API description uses.
 
 export interface Schema {
   $ref?: string;
@@ -38,7 +38,8 @@ export const ADDRESS = "/v1/openapi.json";
 
 export async function readDescription(): Promise<Description> {
   const response = await fetch(ADDRESS);
-  if (!response.ok) throw new Error(`${ADDRESS} answered ${response.status}`);
+  if (!response.ok)
+    throw new Error(`${ADDRESS} returned HTTP ${response.status}`);
   return response.json();
 }
 

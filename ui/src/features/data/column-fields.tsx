@@ -3,7 +3,7 @@ import { CheckField, TextField } from "~/components/fields";
 import { required } from "~/components/statement-dialog";
 import { identifier } from "~/lib/sql-text";
 
-/** Type and default are SQL, which the form shows before it runs. */
+/** The form values for one column. The type and the default are raw SQL, which the dialog previews before running. */
 export interface ColumnForm {
   name: string;
   type: string;

@@ -28,9 +28,9 @@ import {
 } from "./table-options";
 
 const KINDS: Record<string, string> = {
-  USER: "Each user has rows of their own.",
-  SHARED: "One set of rows for all.",
-  STREAM: "Events that expire.",
+  USER: "Each user sees only their own rows.",
+  SHARED: "One set of rows, shared by all users.",
+  STREAM: "Short-lived events that expire automatically.",
 };
 
 interface TableForm extends Options {
@@ -84,7 +84,7 @@ function createTable(form: TableForm, namespaces: string[]): string {
   return `${first}CREATE ${form.kind} TABLE ${name} (\n  ${lines.join(",\n  ")}\n)${options && ` WITH (${options})`}`;
 }
 
-/** With a file, it proposes that file's columns. */
+/** The dialog that creates a table. If a file is given, the form is prefilled with the file's columns. */
 export function CreateTableDialog({
   file,
   onCreated,
@@ -132,7 +132,7 @@ export function CreateTableDialog({
           ))}
         </datalist>
         <SelectField
-          label="Kind"
+          label="Table type"
           hint={KINDS[kind]}
           options={Object.keys(KINDS)}
           {...bind("kind")}

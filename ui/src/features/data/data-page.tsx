@@ -44,7 +44,7 @@ export function Page(): ReactNode {
     if (!chosen) return;
     if (more.length > 0) throw new Error("Import one file at a time.");
     if (table ? table.kind.endsWith("VIEW") : !mayCreate)
-      throw new Error("First open the table that the rows go into.");
+      throw new Error("Open the table that you want to import into first.");
     const { readFile } = await import("./import/read-file");
     (table ? setFile : create)(await readFile(chosen));
   };
@@ -85,16 +85,11 @@ export function Page(): ReactNode {
               />
             ) : (
               <>
-                <PageHeader
-                  title="Data"
-                  about="Browse and change the rows of a table"
-                />
+                <PageHeader title="Data" about="Browse and edit table rows" />
                 <Empty
                   icon={Table2}
                   title={
-                    path === "/data"
-                      ? "Choose a table"
-                      : "There is no such table"
+                    path === "/data" ? "Choose a table" : "Table not found"
                   }
                   action={
                     mayCreate && (
@@ -114,8 +109,8 @@ export function Page(): ReactNode {
                   }
                 >
                   {mayCreate
-                    ? "Pick one from the list, create one, or drop a CSV, JSON or Parquet file here to make one from it."
-                    : "Pick one from the list. A dba can create more."}
+                    ? "Select a table from the list or create a new one. To create a table from a CSV, JSON or Parquet file, drop the file here."
+                    : "Select a table from the list. Ask a dba if you need a new one."}
                 </Empty>
               </>
             )}

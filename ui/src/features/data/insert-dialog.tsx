@@ -10,7 +10,7 @@ const NULL = "NULL";
 const EMPTY = "Empty string";
 const REQUIRED = "Required";
 
-/** What a blank field can mean. The first meaning is preselected. */
+/** Returns the possible meanings of a blank field. The first meaning is preselected. */
 function blankMeanings(column: Column): string[] {
   const { default_value, nullable, data_type } = column;
   return [

@@ -1,5 +1,5 @@
-// Reads a page of a table. If the page exceeds the server's limits, it is read again with its large values truncated.
-// That is not the first choice, because truncating makes the server scan the whole table.
+// Reads a page of a table. If the page exceeds the server's limits, it is read again with large values truncated.
+// Truncation is only a fallback, because it makes the server scan the whole table.
 import { type KalamClient, KalamError } from "kalam-link";
 import { type Cells, type RowSet, rowSetOf } from "~/lib/cells";
 import { identifier, isTextType } from "~/lib/sql-text";
@@ -13,7 +13,7 @@ import {
 } from "./row-statements";
 
 export const PAGE_ROWS = 200;
-/** In characters, bytes or elements. One more is read, to show whether the value continues. */
+/** The preview length in characters, bytes or elements. One extra is read to detect truncation. */
 const PREVIEW_LENGTH = 1_000;
 
 export interface PageQuery {

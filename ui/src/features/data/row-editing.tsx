@@ -1,4 +1,5 @@
-// Insert, edit and delete in the grid. Rows are known by their keys, so that a refresh never moves an edit to another row.
+// Inserts, edits and deletes rows in the grid. Rows are identified by key, so a refresh never moves an edit to another
+// row.
 import { type ReactNode, type SyntheticEvent, useState } from "react";
 import { CheckField, LinesField } from "~/components/fields";
 import type { Editing } from "~/components/grid/grid";
@@ -17,6 +18,7 @@ import {
   update,
 } from "./row-statements";
 
+/** An unsaved cell edit. `row` is the SQL condition that identifies the row. */
 interface Edit {
   row: string;
   column: Column;
@@ -41,7 +43,7 @@ export function useRowEditing(
   );
   const [isConfirming, setConfirming] = useState(false);
   const rowOf = (cells: Cells) => rowCondition(target, page, cells);
-  // Only rows of this page are deleted.
+  // Ignore selected rows on other pages, so that only rows on the current page are deleted.
   const selected = page.rows.map(rowOf).filter((row) => marked.includes(row));
   const deleteRows = (rows: string[]) =>
     show(
@@ -143,7 +145,7 @@ export function useRowEditing(
   };
 }
 
-/** Only text and bytes can be empty without being NULL. */
+/** The input for a cell edit. Blank input means NULL, except for text and BYTES columns, which have an empty value. */
 function EditField({
   edit,
   onChange,

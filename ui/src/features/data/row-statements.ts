@@ -1,9 +1,9 @@
-// The statements that read and change the rows of a table.
+// Builds the SQL statements that read and modify a table's rows.
 import type { Table } from "~/lib/catalog";
 import { type Cells, cellText, type RowSet, typeName } from "~/lib/cells";
 import { identifier, isTextType, literal, quoted } from "~/lib/sql-text";
 
-/** A row of DESCRIBE. */
+/** A column definition, as returned by DESCRIBE. */
 export interface Column {
   column_name: string;
   data_type: string;
@@ -12,10 +12,11 @@ export interface Column {
   default_value: string | null;
 }
 
+/** The table that statements operate on, and the user that they run as. */
 export interface Target {
   table: Table;
   columns: Column[];
-  /** Empty for the user who is signed in. */
+  /** The user to impersonate, or an empty string for the signed-in user. */
   asUser: string;
 }
 
@@ -46,7 +47,7 @@ export function onBehalf({ asUser }: Target, sql: string): string {
   return asUser ? `EXECUTE AS USER ${quoted(asUser)} (${sql})` : sql;
 }
 
-/** Like {@link literal}; its error names the column. */
+/** Returns a SQL literal like {@link literal}, but adds the column name to any error. */
 export function valueFor(
   { column_name, data_type }: Column,
   text: string | null,
@@ -66,7 +67,7 @@ export function condition(column: Column, { operator, value }: Filter): string {
   return `${isTextType(column.data_type) ? name : `CAST(${name} AS TEXT)`} ILIKE ${quoted(`%${value.replace(/[%_\\]/g, "\\$&")}%`)}`;
 }
 
-/** What tells rows apart. A STREAM table does not enforce its key. */
+/** Returns the columns that identify a row. A STREAM table does not enforce its primary key, so it uses `_seq`. */
 function identity({ table, columns }: Target): string[] {
   return table.kind === "STREAM"
     ? ["_seq"]
@@ -75,7 +76,7 @@ function identity({ table, columns }: Target): string[] {
         .map((column) => column.column_name);
 }
 
-/** The key ends the order, so that no row is on two pages. */
+/** Builds a SELECT. Ties are broken by primary key, so that no row appears on two pages. */
 export function select(
   target: Target,
   conditions: string[],
@@ -99,7 +100,7 @@ export function select(
     .join(" ");
 }
 
-/** The condition that only this row meets. */
+/** Returns a WHERE condition that matches only this row. */
 export function rowCondition(
   target: Target,
   { fields }: RowSet,

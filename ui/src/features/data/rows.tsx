@@ -44,7 +44,7 @@ export function Rows({ target }: { target: Target }): ReactNode {
     skipped: 0,
   });
   const { conditions, skipped } = values;
-  // The column may have been dropped since.
+  // The sort column may have been dropped since the order was saved.
   const order = [
     "_seq",
     ...columns.map((column) => column.column_name),
@@ -145,9 +145,9 @@ export function Rows({ target }: { target: Target }): ReactNode {
               {conditions.length > 0 || skipped > 0
                 ? "Remove a filter or go back a page."
                 : isWritable &&
-                  "Insert one, or drop a CSV, JSON or Parquet file here."}
+                  "Insert a row, or drop a CSV, JSON or Parquet file here."}
               {table.kind === "USER" &&
-                " In this table each user has rows of their own."}
+                " In a USER table, each user sees only their own rows."}
             </Empty>
           )
         }

@@ -122,7 +122,7 @@ export function Structure({
   );
 }
 
-/** The new name comes last: if a step fails, the form still fits the column. */
+/** Returns the ALTER TABLE actions for a column. The rename comes last, so the form stays valid if a step fails. */
 function alterations(before: ColumnForm, after: ColumnForm): string[] {
   const name = identifier(before.name);
   const steps = [
@@ -135,7 +135,7 @@ function alterations(before: ColumnForm, after: ColumnForm): string[] {
     after.name !== before.name &&
       `RENAME COLUMN ${name} TO ${identifier(required(after.name, "a name"))}`,
   ].filter((step) => step !== false);
-  if (steps.length === 0) throw new Error("Nothing is changed yet.");
+  if (steps.length === 0) throw new Error("No changes yet.");
   return steps;
 }
 
@@ -188,7 +188,7 @@ function OptionsDialog({ table, onClose }: Props): ReactNode {
   const { values, bind, forget } = useForm(`options/${table.id}`, before);
   return (
     <StatementDialog
-      title={`Options of ${table.id}`}
+      title={`Options for ${table.id}`}
       action="Alter table"
       onDone={forget}
       onClose={onClose}

@@ -3,7 +3,7 @@ import { SelectField, TextField } from "~/components/fields";
 import type { Form } from "~/lib/drafts";
 import { literal, quoted } from "~/lib/sql-text";
 
-/** By their names in SQL. */
+/** Table options, keyed by their SQL names. */
 export interface Options {
   access_level: string;
   write_level: string;
@@ -35,20 +35,20 @@ const FIELDS: Record<
   },
   write_level: {
     label: "Write level",
-    hint: "PUBLIC: whoever reads may write.",
+    hint: "PUBLIC: all users who can read can also write.",
     options: ["SERVICE", "PUBLIC"],
   },
   flush_policy: {
     label: "Flush policy",
-    hint: "When rows go cold: rows:10000,interval:600",
+    hint: "When to flush to Parquet, such as rows:10000,interval:600",
   },
   ttl_seconds: {
-    label: "Seconds to live",
+    label: "Time to live (seconds)",
     hint: "Rows expire after this time.",
   },
 };
 
-/** Those that differ from `before`, as SQL lists them. */
+/** Returns the options that differ from `before`, as a SQL option list. */
 export function changedOptions(
   kind: string,
   options: Options,

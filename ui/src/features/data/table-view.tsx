@@ -57,8 +57,8 @@ export function TableView({
       {asUser && view === "Rows" && (
         <div className="banner spread">
           <span>
-            You read and write as <strong>{asUser}</strong>. The audit log
-            records it.
+            You are reading and writing as <strong>{asUser}</strong>. This is
+            recorded in the audit log.
           </span>
           <Button onClick={() => choose("")}>Back to my rows</Button>
         </div>

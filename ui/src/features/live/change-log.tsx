@@ -8,7 +8,7 @@ import type { Change } from "./watch";
 const TONES = { insert: "good", update: "warning", delete: "bad" } as const;
 const VALUE_CHARS_MAX = 60;
 
-/** Of an update, the key and what changed. */
+/** Summarizes a change. For an update, it shows only the key and the changed columns. */
 function describe({ cells, old, fields }: Change): string {
   return fields
     .flatMap(({ name, data_type, flags }, index) => {
@@ -34,10 +34,10 @@ const Entry = memo(({ change }: { change: Change }) => (
 export function ChangeLog({ log }: { log: Change[] }): ReactNode {
   return (
     <Scrolling className="side changes" label="Changes">
-      <h2>Newest changes</h2>
+      <h2>Recent changes</h2>
       {log.length === 0 ? (
         <p className="none">
-          None yet. Write to the table from another window or the shell.
+          No changes yet. Write to the table from another window or the shell.
         </p>
       ) : (
         <ol>

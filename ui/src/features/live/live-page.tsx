@@ -18,10 +18,10 @@ import "./live.css";
 const STATUS: Record<WatchState["status"], [string, Tone]> = {
   loading: ["Loading", "info"],
   live: ["Live", "good"],
-  polling: ["Read every second", "info"],
+  polling: ["Polling every second", "info"],
   catching_up: ["Catching up", "warning"],
   offline: ["Offline", "warning"],
-  failed: ["Ended", "bad"],
+  failed: ["Failed", "bad"],
 };
 
 export function Page(): ReactNode {
@@ -42,10 +42,7 @@ export function Page(): ReactNode {
   ]);
   return (
     <div className="pane live">
-      <PageHeader
-        title="Live"
-        about="The rows of a query, and every change to them"
-      >
+      <PageHeader title="Live" about="Watch query results change in real time">
         {watched && (
           <Button icon={Square} onClick={stop}>
             Stop
@@ -65,8 +62,8 @@ export function Page(): ReactNode {
         <View key={JSON.stringify([starts, watched])} query={watched} />
       ) : (
         <Empty icon={Radio} title="Watch a query">
-          Type a SELECT and press {shortcutText("Enter")}. Rows light up as they
-          change.
+          Type a SELECT and press {shortcutText("Enter")}. Rows are highlighted
+          as they change.
         </Empty>
       )}
     </div>
@@ -107,7 +104,7 @@ function View({ query }: { query: QueryText }): ReactNode {
           <span>{plural(state.changes - changes, "change")} waiting</span>
         )}
         {state.lagMs !== undefined && (
-          <span title="From the commit of the last change to this browser">
+          <span title="Time from the last change's commit to its arrival in this browser">
             Lag {duration(state.lagMs)}
           </span>
         )}
@@ -119,7 +116,7 @@ function View({ query }: { query: QueryText }): ReactNode {
       </div>
       {state.refusal && (
         <p className="bar muted">
-          The server cannot push the changes of this query: {state.refusal}
+          This query cannot run as a live query: {state.refusal}
         </p>
       )}
       <ErrorBox error={state.error} />

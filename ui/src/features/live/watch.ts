@@ -1,4 +1,4 @@
-// A query that is being watched. Changes are taken in as they come, and shown a few times a second.
+// The state of the query on the Live screen. Changes are applied as they arrive and rendered a few times per second.
 import type {
   Field,
   KalamClient,
@@ -10,6 +10,7 @@ import type {
 import { type Cells, type RowSet, rowSetOf } from "~/lib/cells";
 import { Store } from "~/lib/store";
 
+/** An entry in the change log. */
 export interface Change {
   id: number;
   at: number;
@@ -22,12 +23,12 @@ export interface Change {
 export interface WatchState {
   status: LiveStatus | "polling";
   set: RowSet;
-  /** The newest first. */
+  /** The most recent changes, newest first. */
   log: Change[];
   changes: number;
-  /** From the commit of the newest insert or update to its arrival here. */
+  /** The time from the commit of the latest insert or update to its arrival in the browser. */
   lagMs?: number;
-  /** Why the server does not push the changes of this query. */
+  /** The server's reason for rejecting the subscription. It is set when the query is polled instead. */
   refusal?: string;
   error?: Error;
 }
@@ -36,11 +37,12 @@ const SHOWN_EVERY_MS = 100;
 const POLL_EVERY_MS = 1_000;
 const FLASH_MS = 1_500;
 const LOG_MAX = 100;
-/** A `_seq` is the milliseconds since 2025, shifted by 12 bits. */
+/** The layout of `_seq`: milliseconds since the start of 2025, shifted left by 12 bits. */
 const SEQ = { epochMs: Date.UTC(2025, 0), perMs: 4096 };
-/** Only these may run again and again. */
+/** Matches read-only statements, which are the only ones that are safe to poll. */
 const READS = /^[\s(]*(select|with|values|show)\b/i;
 
+/** Keeps a query's result up to date, through a subscription or by polling. */
 export class Watch {
   readonly shown = new Store<WatchState>({
     status: "loading",
@@ -56,7 +58,7 @@ export class Watch {
   #rows: Cells[] = [];
   #log: Change[] = [];
   #serverAheadMs = 0;
-  /** A row that moves up into a LIMIT is older than this, and says nothing about lag. */
+  /** The highest `_seq` so far. An older row that moves into a LIMIT window is ignored when measuring lag. */
   #newestSeq = 0;
   #timer: number | undefined;
 
@@ -64,7 +66,7 @@ export class Watch {
     this.#client = client;
   }
 
-  /** Returns the function that ends it. */
+  /** Starts watching the query. Returns a function that stops watching. */
   start(text: string, params: unknown[]): () => void {
     this.#subscribe(text, params).catch((error: Error) =>
       this.#tell({ status: "failed", error }),
@@ -83,7 +85,7 @@ export class Watch {
     );
     if (more.length > 0 || !READS.test(sql))
       throw new Error(
-        "Live watches one SELECT. Run other statements in SQL Studio.",
+        "Live accepts a single SELECT. Run other statements in SQL Studio.",
       );
     const { signal } = this.#abort;
     const askedAt = Date.now();
@@ -91,7 +93,7 @@ export class Watch {
       (await this.#client.queryOne<{ now: string }>("SELECT NOW() AS now", [], {
         signal,
       })) ?? {};
-    // The clocks count as equal unless the server's time lies outside of the round trip.
+    // Assume no clock skew unless the server's time falls outside the round trip.
     this.#serverAheadMs =
       Math.min(Date.parse(now) - askedAt, 0) +
       Math.max(Date.parse(now) - Date.now(), 0);
@@ -151,7 +153,7 @@ export class Watch {
     }
   }
 
-  /** For joins, aggregates and views. */
+  /** Polls a query that cannot be subscribed to, such as a join, an aggregate or a view. */
   async #poll(sql: string, params: unknown[], refusal: string): Promise<void> {
     const { signal } = this.#abort;
     while (!signal.aborted) {
@@ -171,7 +173,7 @@ export class Watch {
     }
   }
 
-  /** Takes all rows anew, and notes how they differ from those before. */
+  /** Replaces all rows, and records the differences from the previous rows as changes. */
   #replace(rows: readonly Cells[]): void {
     const before = Map.groupBy(this.#rows, (cells) => JSON.stringify(cells));
     this.#rows = rows.map(
@@ -184,7 +186,7 @@ export class Watch {
     );
   }
 
-  /** A row that went and one with its key that came are an update. */
+  /** Records removed and added rows. A removed row and an added row with the same key are recorded as one update. */
   #pair(gone: Cells[], come: Cells[]): void {
     const key = this.#fields.filter(({ flags }) => flags?.includes("pk"));
     const keyOf = (cells: Cells) =>

@@ -18,13 +18,13 @@ const LOGS = {
       "actor_user_id, action, target, result, as_user, ip_address, request_id",
     problems: "result NOT IN ('success', 'allowed')",
     about:
-      "Changes to accounts and tables, and statements run for other users, appear here.",
+      "Changes to accounts and tables, and statements run on behalf of other users, appear here.",
   },
   "Server log": {
     table: "server_logs",
     columns: "level, message, target, thread",
     problems: "level IN ('WARN', 'ERROR')",
-    about: "The setting log.level says what the server logs.",
+    about: "The log.level setting controls what the server logs.",
   },
 };
 
@@ -44,7 +44,7 @@ export function Page(): ReactNode {
   );
   return (
     <>
-      <PageHeader title="Logs" about="Who did what, and what the server says">
+      <PageHeader title="Logs" about="Audit events and server messages">
         <Switcher
           label="Log"
           options={["Audit log", "Server log"]}
@@ -58,16 +58,16 @@ export function Page(): ReactNode {
       <Loaded query={lines}>
         {(set) =>
           set.rows.length === 0 ? (
-            <Empty icon={ScrollText} title="No lines">
+            <Empty icon={ScrollText} title="No log entries">
               {search || onlyProblems
-                ? "None matches. Widen the search."
+                ? "Nothing matches. Try a broader search."
                 : about}
             </Empty>
           ) : (
             <>
               <Grid key={log} label={log} set={set} />
               <footer className="bar">
-                {set.rows.length === LINES_MAX && "The newest "}
+                {set.rows.length === LINES_MAX && "Latest "}
                 {plural(set.rows.length, "line")}
                 <ExportButtons set={set} name={table} />
               </footer>

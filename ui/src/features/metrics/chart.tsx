@@ -11,7 +11,7 @@ export type Sample = Record<string, string | number | null>;
 export interface Metric {
   title: string;
   format: (value: number) => string;
-  /** Columns of `system.metrics`, by label. */
+  /** The `system.metrics` columns to plot, keyed by label. */
   lines: Record<string, string>;
 }
 
@@ -56,7 +56,7 @@ function optionsOf({ format, lines }: Metric, isDark: boolean): Plot.Options {
           width: 2,
           stroke: LINE_COLORS[index],
           fill: index === 0 ? `${LINE_COLORS[0]}22` : undefined,
-          // Without a cursor, the newest value.
+          // Show the latest value when the pointer is not over the chart.
           value(plot, value, line, at) {
             const shown = at === null ? plot.data[line]?.at(-1) : value;
             return typeof shown === "number" ? format(shown) : "–";

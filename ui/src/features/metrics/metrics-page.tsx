@@ -37,11 +37,11 @@ const METRICS: Metric[] = [
   {
     title: "Disk",
     format: bytes,
-    lines: { "Hot tier and its log": "disk_bytes" },
+    lines: { "Hot tier and write-ahead log": "disk_bytes" },
   },
 ];
 
-/** In samples, of which the server takes one every 5 seconds. */
+/** The number of samples in each time span. The server takes a sample every 5 seconds. */
 const SPANS: Record<string, number> = {
   "5 min": 60,
   "15 min": 180,
@@ -68,7 +68,7 @@ export function Page(): ReactNode {
   );
 }
 
-/** A live query, because requests would show up in what they ask for. */
+/** Renders the charts from a live query, because polling would inflate the request metrics that they show. */
 function Charts({ span }: { span: string }): ReactNode {
   const { rows, error } = useLiveQuery<Sample>(
     `SELECT * FROM system.metrics ORDER BY sample_id DESC LIMIT ${SPANS[span]}`,

@@ -28,9 +28,9 @@ type Session = Record<
 > & { user_id: string | null };
 
 const EFFECTS = {
-  "live query": "Its client gets an error, and no more changes.",
+  "live query": "The client receives an error and stops receiving changes.",
   session:
-    "The socket closes and its client may connect again. To keep somebody out, change their password or drop the account.",
+    "The WebSocket closes, but the client can reconnect. To block a user, change their password or drop the account.",
 };
 
 export function Page(): ReactNode {
@@ -71,7 +71,7 @@ export function Page(): ReactNode {
     <>
       <PageHeader
         title="Live queries and sessions"
-        about="Who is connected, and what they follow"
+        about="Connected clients and their subscriptions"
       >
         <SearchField
           label="Search users and SQL"
@@ -89,7 +89,7 @@ export function Page(): ReactNode {
                 items={items}
                 keyOf={(one) => one.live_id}
                 actions={(one) => kill("live query", one.live_id, one.user_id)}
-                empty="None. They appear when an app subscribes, or while Live is open in another window."
+                empty="No live queries. They appear when an app subscribes, or while Live is open in another window."
                 columns={{
                   user: (one) => <strong>{one.user_id}</strong>,
                   query: (one) => <code>{one.query}</code>,
@@ -99,7 +99,7 @@ export function Page(): ReactNode {
                     </Badge>
                   ),
                   changes: (one) => count(one.changes),
-                  waiting: (one) => count(one.queue_depth),
+                  queued: (one) => count(one.queue_depth),
                   session: (one) => one.connection_id,
                 }}
               />
@@ -115,7 +115,7 @@ export function Page(): ReactNode {
                 items={items}
                 keyOf={(one) => one.session_id}
                 actions={(one) => kill("session", one.session_id, one.user_id)}
-                empty="No open socket matches. Change the search."
+                empty="No matching sessions. Try a different search."
                 columns={{
                   user: (one) => <strong>{one.user_id ?? "–"}</strong>,
                   session: (one) => one.session_id,
@@ -126,7 +126,7 @@ export function Page(): ReactNode {
                   ),
                   address: (one) => <code>{one.client_addr}</code>,
                   opened: (one) => moment(one.opened_at),
-                  "last heard": (one) => moment(one.last_seen_at),
+                  "last seen": (one) => moment(one.last_seen_at),
                 }}
               />
             )}

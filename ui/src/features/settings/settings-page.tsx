@@ -28,7 +28,7 @@ export function Page(): ReactNode {
     <>
       <PageHeader
         title="Settings"
-        about="Change them in server.toml or the environment, then restart"
+        about="To change a setting, edit server.toml or the environment and restart"
       >
         <CheckField label="Only changed" {...bind("onlyChanged")} />
         <SearchField label="Search settings" {...bind("search")} />
@@ -46,7 +46,7 @@ export function Page(): ReactNode {
                   label={category}
                   items={items}
                   keyOf={({ name }) => name}
-                  empty="No setting matches. Change the search."
+                  empty="No matching settings. Try a different search."
                   columns={{
                     setting: ({ name, description }) => (
                       <div>
@@ -57,7 +57,7 @@ export function Page(): ReactNode {
                       </div>
                     ),
                     value: ({ value }) => <code>{value || "–"}</code>,
-                    "comes from": ({ origin }) => (
+                    source: ({ origin }) => (
                       <Badge tone={origin === "default" ? undefined : "info"}>
                         {origin}
                       </Badge>

@@ -17,18 +17,18 @@ export function SignInPage(): ReactNode {
       </div>
       <p className="muted">
         <strong>First run?</strong> Sign in as <code>root</code>. The server
-        printed the password at its first start and keeps it in the file{" "}
-        <code>root-credential</code> of its data folder, unless you set{" "}
+        printed the password when it first started and saved it in the file{" "}
+        <code>root-credential</code> in its data directory, unless you set{" "}
         <code>KALAMDB_ROOT_PASSWORD</code>.
       </p>
     </main>
   );
 }
 
-/** Over the screen, which keeps its state. */
+/** The sign-in dialog for an expired session. It overlays the current screen, which keeps its state. */
 export function SignInAgain({ user }: { user: string }): ReactNode {
   return (
-    <Dialog title="Your session has ended: sign in to go on">
+    <Dialog title="Your session has ended. Sign in to continue">
       <SignInForm known={user} />
     </Dialog>
   );

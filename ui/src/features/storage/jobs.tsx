@@ -25,7 +25,7 @@ const TONES: Record<string, Tone> = {
   failed: "bad",
 };
 
-/** `table_id` and `table_name` only repeat `table`. */
+/** Summarizes a job's parameters. `table_id` and `table_name` are omitted because they duplicate `table`. */
 function subjectOf(job: Job): string {
   return Object.entries(JSON.parse(job.parameters))
     .filter(([key]) => key !== "table_id" && key !== "table_name")
@@ -46,7 +46,7 @@ export function JobButton({
   const onError = (error: Error) =>
     notify(
       (error as KalamError).code === "STATEMENT_TIMEOUT"
-        ? "The job goes on: see its progress under Jobs."
+        ? "The job is still running. Follow its progress under Recent jobs."
         : error,
     );
   return (
@@ -68,14 +68,14 @@ export function Jobs(): ReactNode {
     { everyMs: 1_000 },
   );
   return (
-    <Section title="Newest jobs">
+    <Section title="Recent jobs">
       <Loaded query={jobs}>
         {(items) => (
           <List
             label="Jobs"
             items={items}
             keyOf={(job) => job.job_id}
-            empty="None since the server started. Flush a table to see one."
+            empty="No jobs have run since the server started. Flush a table to start one."
             columns={{
               job: (job) => (
                 <span title={job.job_id}>

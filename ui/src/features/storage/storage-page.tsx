@@ -45,9 +45,9 @@ export function Page(): ReactNode {
     <>
       <PageHeader
         title="Storage and jobs"
-        about="Hot rows lie in RocksDB, cold ones in Parquet files"
+        about="The hot tier is stored in RocksDB, the cold tier in Parquet files"
       >
-        <Button onClick={() => sizes.refetch()}>Count again</Button>
+        <Button onClick={() => sizes.refetch()}>Refresh sizes</Button>
       </PageHeader>
       <div className="content">
         <Section
@@ -67,7 +67,7 @@ export function Page(): ReactNode {
                 label="Tables"
                 items={tables.filter((table) => matches(search, nameOf(table)))}
                 keyOf={nameOf}
-                empty="No USER or SHARED table found. Create one under Data."
+                empty="No USER or SHARED table found. Create one on the Data screen."
                 columns={{
                   table: (table) => (
                     <Link

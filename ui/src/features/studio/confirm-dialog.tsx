@@ -6,7 +6,10 @@ import type { Closable } from "~/components/statement-dialog";
 import { plural } from "~/lib/format";
 import type { Destructive } from "./destructive";
 
-/** It has no submit button, which would get the focus: a repeated Enter must not run the statements. */
+/**
+ * Asks the user to confirm destructive statements. It has no submit button, because that button would get the focus and
+ * a repeated Enter would run the statements.
+ */
 export function ConfirmDialog({
   statements,
   onConfirm,

@@ -1,10 +1,11 @@
-// Finds the statements that SQL Studio confirms before it runs them. This guards against slips; permissions are the server's job.
+// Finds the statements that need confirmation in SQL Studio. This only prevents accidents: the server enforces
+// permissions.
 import type { KalamClient } from "kalam-link";
 import { QUOTED_TEXT } from "~/lib/parameters";
 
 export interface Destructive {
   sql: string;
-  /** What the statement does, for the confirmation dialog. */
+  /** The statement's effect, as shown in the confirmation dialog. */
   warning: string;
 }
 
@@ -22,7 +23,7 @@ export async function destructiveStatements(
   });
 }
 
-/** Words in upper case and parentheses. Comments are left out, and anything in quotes becomes `'`. */
+/** Splits SQL into uppercase words and parentheses. Comments are dropped, and any quoted text becomes `'`. */
 function tokensOf(sql: string): string[] {
   const token = new RegExp(
     `${QUOTED_TEXT}|--[^\\n]*|/\\*|(?<word>[\\p{L}_.][\\p{L}\\d_.$]*|[()])`,
@@ -37,7 +38,7 @@ function tokensOf(sql: string): string[] {
   return tokens;
 }
 
-/** Block comments nest, as in PostgreSQL. */
+/** Returns the offset after a block comment. Block comments nest, as in PostgreSQL. */
 function commentEnd(sql: string, from: number): number {
   let depth = 1;
   for (const mark of sql.slice(from).matchAll(/\/\*|\*\//g)) {
@@ -47,7 +48,7 @@ function commentEnd(sql: string, from: number): number {
   return sql.length;
 }
 
-/** The words outside parentheses, up to the end of the enclosing parentheses. */
+/** Returns the words outside parentheses, up to the end of the enclosing parentheses. */
 function topLevel(tokens: string[]): string[] {
   const words: string[] = [];
   let depth = 0;
@@ -62,7 +63,7 @@ function topLevel(tokens: string[]): string[] {
 
 function warningFor(tokens: string[]): string | undefined {
   const words = topLevel(tokens);
-  // EXECUTE AS USER and WITH come before the statement that counts.
+  // Skip an EXECUTE AS USER or WITH prefix to find the main statement.
   if (words[0] === "EXECUTE" || words[0] === "WITH") {
     const rest = words[0] === "WITH" ? words.slice(1) : tokens;
     const start = rest.findIndex((token) => VERBS.test(token));

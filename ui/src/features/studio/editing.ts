@@ -1,4 +1,4 @@
-// What SQL Studio reads from the editor and does to it.
+// SQL Studio's editor operations: finding the text to run, formatting it, and underlining errors.
 import { Compartment, StateEffect } from "@codemirror/state";
 import { Decoration, EditorView } from "@codemirror/view";
 import type { KalamClient } from "kalam-link";
@@ -12,7 +12,7 @@ export function selectionOrAll({ state }: EditorView): Excerpt {
     : { sql: state.sliceDoc(from, to), from };
 }
 
-/** The first statement of the selection; without one, the last that begins before the cursor. */
+/** Returns the first selected statement or, without a selection, the last statement that starts before the cursor. */
 export async function currentStatement(
   view: EditorView,
   client: KalamClient,
@@ -31,7 +31,7 @@ export async function format(view: EditorView): Promise<void> {
   const insert = attempt(() => formatted(sql));
   if (insert instanceof Error)
     throw new Error(
-      "The text cannot be formatted. Look for a quote or parenthesis that is not closed.",
+      "The SQL could not be formatted. Check for an unclosed quote or parenthesis.",
     );
   view.dispatch({ changes: { from, to: from + sql.length, insert } });
 }

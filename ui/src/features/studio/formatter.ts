@@ -1,4 +1,4 @@
-// A module of its own, so that one dialect of the formatter is fetched, and only when it is used.
+// The SQL formatter. It is a separate module so that only one dialect is bundled, and loaded on first use.
 import { formatDialect, postgresql } from "sql-formatter";
 
 export function formatted(sql: string): string {

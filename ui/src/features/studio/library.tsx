@@ -1,4 +1,4 @@
-// Saved queries and history. The server keeps them, so every browser has the same.
+// The panel for saved queries and query history. Both are stored on the server, so they are available in any browser.
 import { Trash2 } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { Button } from "~/components/button";
@@ -82,7 +82,7 @@ export function Library(): ReactNode {
           entries.length === 0 ? (
             <p className="none">
               {isSaved
-                ? `${shortcutText("S")} saves a query on the server, for all your browsers.`
+                ? `${shortcutText("S")} saves a query on the server, so you can open it in any browser.`
                 : "Queries that you run appear here."}
             </p>
           ) : (
@@ -162,7 +162,9 @@ export function SaveDialog({
       <TextField
         label="Name"
         hint={
-          isTaken ? "This replaces the saved query of that name." : undefined
+          isTaken
+            ? "This replaces the saved query with the same name."
+            : undefined
         }
         value={name}
         onChange={setName}

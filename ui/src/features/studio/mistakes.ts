@@ -1,25 +1,29 @@
-// Where in the editor an error of the server lies.
+// Maps a server error to a location in the editor.
 
 export interface Range {
   from: number;
   to: number;
 }
 
-/** What was sent, and where it begins in the editor. */
+/** The SQL that was sent to the server, and its offset in the editor. */
 export interface Excerpt {
   sql: string;
   from: number;
 }
 
+/** The text range of an error, and the line and column where it starts. */
 export interface Mistake extends Range {
   line: number;
   column: number;
 }
 
-/** The server counts from the beginning of what was sent. */
+/** Matches the position in an error message. The position is relative to the SQL that was sent. */
 export const POSITION = / at line (\d+), column (\d+)/;
 
-/** At the position that the message gives, else at the name that it quotes, else the whole statement that failed. */
+/**
+ * Finds an error's range. It uses the position in the message if there is one, then the name that the message quotes,
+ * and otherwise the whole failed statement.
+ */
 function rangeIn(
   sql: string,
   statements: Range[],

@@ -19,7 +19,7 @@ export function isPlan({ fields }: RowSet): boolean {
   return fields.map(({ name }) => name).join() === "plan_type,plan";
 }
 
-/** A plan has a step a line, indented under the one that reads it. */
+/** Parses EXPLAIN output, which has one operator per line, indented under the operator that consumes its rows. */
 function parse(plan: string): { roots: Step[]; totalMs: number } {
   const roots: Step[] = [];
   const open: { indent: number; step: Step }[] = [];
@@ -90,7 +90,7 @@ function Steps({
               <>
                 <span>{duration(ms)}</span>
                 <progress
-                  aria-label={`Share of the time in ${name}`}
+                  aria-label={`Share of time spent in ${name}`}
                   value={ms}
                   max={totalMs}
                 />

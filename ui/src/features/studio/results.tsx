@@ -28,7 +28,7 @@ export function Results({
   if (run.kind === "cancelled")
     return (
       <Empty icon={Square} title="Cancelled">
-        What was committed before that stays.
+        Changes that were already committed are not rolled back.
       </Empty>
     );
   return (
@@ -45,7 +45,7 @@ function Welcome(): ReactNode {
   const isEmpty = useCatalog().data?.every(
     ({ isBuiltIn, tables }) => isBuiltIn || tables.length === 0,
   );
-  const how = `${shortcutText("Enter")} runs the selection, or everything.`;
+  const how = `${shortcutText("Enter")} runs the selection, or the whole script.`;
   if (!isEmpty || !isAtLeast("dba"))
     return (
       <Empty icon={Play} title="Run a query">
@@ -62,7 +62,8 @@ function Welcome(): ReactNode {
         </Button>
       }
     >
-      It has no tables yet. The example creates one and fills it. {how}
+      It has no tables yet. The example creates a table and inserts some rows.{" "}
+      {how}
     </Empty>
   );
 }

@@ -1,4 +1,4 @@
-// The last run of each tab. It lies in the query cache, so it goes on while another tab or screen is shown.
+// Runs a tab's SQL. The latest run is kept in the query cache, so it continues while another tab or screen is open.
 import {
   type QueryClient,
   skipToken,
@@ -17,9 +17,10 @@ export interface Result extends RowSet {
   message?: string;
 }
 
+/** A run that succeeded or failed. */
 export interface Ended {
   kind: "ended";
-  /** The editor's text when it began. */
+  /** The editor's text when the run started. */
   document: string;
   results: Result[];
   tookMs?: number;
@@ -32,7 +33,7 @@ export type Run =
   | { kind: "cancelled" }
   | Ended;
 
-/** These stay out of the history, and so does a script that would push all else out. */
+/** Scripts that match `SECRET` are not saved to the history. Nor is a script so long that it would evict the rest. */
 const SECRET = /\b(password|credentials)\b/i;
 const REMEMBERED_CHARS_MAX = 100_000;
 
@@ -123,7 +124,7 @@ export function useRun(tab: QueryTab): {
           JSON.stringify(params),
         ])
         .catch(({ message }: Error) =>
-          notify(`Not in the history: ${message}`),
+          notify(`Could not save the query to the history: ${message}`),
         );
     cache.invalidateQueries({
       predicate: ({ queryKey }) => queryKey[0] !== "run",

@@ -28,7 +28,7 @@ import type { Excerpt } from "./mistakes";
 import { Results } from "./results";
 import { useRun } from "./run";
 
-/** The editor and the results of one tab. */
+/** The editor, toolbar and results of one tab. */
 export function Workbench({
   tab,
   onChange,

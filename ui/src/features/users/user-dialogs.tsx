@@ -1,4 +1,4 @@
-// Passwords go to the server as parameters, and into no draft.
+// The dialogs that create and modify users. Passwords are sent as query parameters and never saved in a draft.
 import { type ReactNode, useState } from "react";
 import { SelectField, TextField } from "~/components/fields";
 import {
@@ -12,9 +12,9 @@ import { quoted } from "~/lib/sql-text";
 
 const RIGHTS: Record<Role, string> = {
   user: "Reads and writes their own rows.",
-  service: "Also uses shared tables, creates tables and acts for users.",
+  service: "Also uses shared tables, creates tables and impersonates users.",
   dba: "Also manages tables, accounts and storage.",
-  system: "May do everything.",
+  system: "Has all permissions.",
 };
 
 function RoleField(props: {
@@ -81,7 +81,7 @@ export function RoleDialog({
   const [chosen, choose] = useState(role);
   return (
     <StatementDialog
-      title={`Role of ${user}`}
+      title={`Role for ${user}`}
       action="Change role"
       sql={() => `ALTER USER ${quoted(user)} SET ROLE ${chosen}`}
       onClose={onClose}
@@ -98,14 +98,14 @@ export function PasswordDialog({
   const [password, setPassword] = useState("");
   return (
     <StatementDialog
-      title={`Password of ${user}`}
+      title={`Password for ${user}`}
       action="Change password"
       sql={() => `ALTER USER ${quoted(user)} SET PASSWORD $1`}
       params={[password]}
       onClose={onClose}
     >
       <PasswordField value={password} onChange={setPassword} />
-      <p className="muted">All sessions of the account end.</p>
+      <p className="muted">This signs the user out of all sessions.</p>
     </StatementDialog>
   );
 }

@@ -48,8 +48,8 @@ export function Page(): ReactNode {
       >
         <p>
           {deleted_at
-            ? "The account gets its rows and its password back."
-            : "The account is signed out at once. You can restore it until its rows are purged."}
+            ? "The account is restored with its rows and its password."
+            : "The account is signed out immediately. You can restore it until its rows are purged."}
         </p>
       </StatementDialog>
     );
@@ -59,7 +59,7 @@ export function Page(): ReactNode {
           {!deleted_at && (
             <>
               <Button
-                label={`Role of ${user}`}
+                label={`Role for ${user}`}
                 disabled={user === "root"}
                 onClick={() =>
                   show(<RoleDialog user={user} role={role} onClose={close} />)
@@ -68,7 +68,7 @@ export function Page(): ReactNode {
                 Role
               </Button>
               <Button
-                label={`Password of ${user}`}
+                label={`Password for ${user}`}
                 onClick={() =>
                   show(<PasswordDialog user={user} onClose={close} />)
                 }
@@ -106,7 +106,7 @@ export function Page(): ReactNode {
                 items={items}
                 keyOf={(account) => account.user_id}
                 actions={actions}
-                empty="No account matches. Change the search."
+                empty="No matching users. Try a different search."
                 columns={{
                   name: (account) => <strong>{account.user_id}</strong>,
                   role: ({ role }) => (
@@ -115,7 +115,7 @@ export function Page(): ReactNode {
                     </Badge>
                   ),
                   email: (account) => account.email ?? "–",
-                  "signs in by": (account) => account.auth_type,
+                  authentication: (account) => account.auth_type,
                   "last seen": (account) => moment(account.last_seen),
                   state: ({ deleted_at, locked_until }) =>
                     deleted_at ? (

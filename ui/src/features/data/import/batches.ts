@@ -5,22 +5,24 @@ import { type Column, insert, type Target, valueFor } from "../row-statements";
 import type { ParsedFile } from "./read-file";
 
 export const UNDECIDED = "(choose)";
-export const LEFT_OUT = "(leave out)";
+export const LEFT_OUT = "(skip)";
 
 const BATCH_CHARS = 200_000;
 
+/** One INSERT statement of an import, and its row count. */
 export interface Batch {
   sql: string;
   rows: number;
 }
 
+/** The options that the user chose in the import dialog. */
 export interface Choices {
-  /** For each column of the file, that of the table. */
+  /** The target table column for each column of the file. */
   mapping: string[];
   removesApostrophes: boolean;
 }
 
-/** Files have bytes in base64, or in hexadecimal after `\x` as PostgreSQL writes them. */
+/** Converts a BYTES value to hex. Files encode bytes as base64, or as hex with PostgreSQL's `\x` prefix. */
 function hexadecimal({ column_name }: Column, text: string): string | null {
   if (text.startsWith("\\x")) return text;
   try {
@@ -38,7 +40,7 @@ function cellValue(
   column: Column,
   text: string | null,
 ): string {
-  // Programs that quote every CSV cell have no other way to write NULL.
+  // Tools that quote every CSV field have no other way to write NULL.
   const isNull = text === "" && file.separator && !canBeEmpty(column.data_type);
   if (text === null || isNull) {
     if (column.nullable) return "NULL";
@@ -47,17 +49,17 @@ function cellValue(
   }
   if (column.data_type === "BYTES")
     return valueFor(column, hexadecimal(column, text.trim()));
-  // Where spreadsheets save with semicolons, they write 1.234,5.
+  // Locales that separate CSV fields with semicolons use a decimal comma, as in 1.234,5.
   if (file.separator !== ";" || !isNumberType(column.data_type))
     return valueFor(column, text);
   if (/^-?[1-9]\d{0,2}[.,]\d{3}$/.test(text.trim()))
     throw new Error(
-      `${column.column_name}: ${text} may be thousands or a fraction, which kalam import can be told`,
+      `${column.column_name}: ${text} is ambiguous because its separator could mark thousands or decimals; use kalam import to specify the number format`,
     );
   return valueFor(column, text.replace(/^(\s*-?\d+),(\d+\s*)$/, "$1.$2"));
 }
 
-/** The statements that insert the file. Throws at the first cell that does not fit, before anything is written. */
+/** Builds the INSERT statements for a file. Throws on the first invalid value, before anything is written. */
 export function batchesOf(
   target: Target,
   file: ParsedFile,
@@ -65,7 +67,7 @@ export function batchesOf(
 ): Batch[] {
   if (mapping.includes(UNDECIDED))
     throw new Error(
-      `Choose where “${file.headers[mapping.indexOf(UNDECIDED)]}” goes.`,
+      `Choose a target column for “${file.headers[mapping.indexOf(UNDECIDED)]}”.`,
     );
   const sources = mapping.flatMap((name, index) =>
     target.columns

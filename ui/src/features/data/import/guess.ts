@@ -1,7 +1,7 @@
-// Names and types for the columns of a file.
+// Infers column names and types from an imported file.
 import type { FileRows } from "./read-file";
 
-/** None loses anything: `007` and a number of 30 digits stay text. */
+/** Patterns that match only if the conversion is lossless. For example, `007` and a 30-digit number remain TEXT. */
 const SCALAR_TYPES: [string, RegExp][] = [
   ["BIGINT", /^-?(0|[1-9]\d{0,17}|[1-8]\d{18})$/],
   ["DOUBLE", /^-?(?=[\d.]{1,16}$)(0|[1-9]\d*)(\.\d+)?$/],
@@ -18,7 +18,7 @@ export function guessType(
   column: number,
 ): string {
   const texts = rows.flatMap((cells) => cells[column] || []);
-  // In a format that has numbers and booleans of its own, a string is neither.
+  // If the file format has its own number and boolean types, a string is never inferred as one of those.
   const types = stringColumns?.includes(headers[column] as string)
     ? TIME_TYPES
     : [...SCALAR_TYPES, ...TIME_TYPES];
@@ -29,7 +29,7 @@ export function guessType(
   );
 }
 
-/** `First Name` and `firstName` give `first_name`. */
+/** Converts a header to snake case: `First Name` and `firstName` both become `first_name`. */
 export function plainName(header: string): string {
   return header
     .normalize("NFD")

@@ -31,7 +31,7 @@ export function ImportDialog({
 }: Closable & { target: Target; file: ParsedFile }): ReactNode {
   const { client } = useConnection();
   const cache = useQueryClient();
-  // Spreadsheets save blank rows that mean nothing, but in an export such a row is a row of NULLs.
+  // Blank rows from a spreadsheet are usually noise, but in a database export a blank row is a row of NULLs.
   const [keepsBlankRows, setKeepsBlankRows] = useState(false);
   const withoutBlankRows = useMemo(
     () =>
@@ -78,7 +78,7 @@ export function ImportDialog({
       let { batches, rows } = done;
       for (const batch of all.slice(batches)) {
         if (job.isStopped) break;
-        // A batch whose answer was lost is not written a second time.
+        // The request id makes the batch idempotent, so retrying after a lost response does not insert it twice.
         await client.query(batch.sql, [], {
           requestId: `${job.id}-${batches}`,
         });
@@ -108,8 +108,8 @@ export function ImportDialog({
         }}
       >
         <p className="muted">
-          {plural(file.rows.length, "row")}, read as {file.format}. Each column
-          of the file goes into the one chosen below it.
+          {plural(file.rows.length, "row")}, read as {file.format}. Choose the
+          target column for each column in the file.
         </p>
         <fieldset
           className="side-by-side"
@@ -162,7 +162,7 @@ export function ImportDialog({
               {plural(done.rows, "row")} written.
               {run.isError &&
                 done.rows > 0 &&
-                " The error counts rows from there, and Import goes on there."}
+                " Row numbers in the error start after these rows. Select Import to resume."}
             </output>
             <progress
               aria-label="Rows written"

@@ -1,4 +1,4 @@
-// A dropped file as rows of text. What needs options to be read right is for `kalam import`, and the errors say so.
+// Parses an imported file into rows of strings. For files that need parsing options, errors refer to `kalam import`.
 import { isLosslessNumber, parse, stringify } from "lossless-json";
 import Papa from "papaparse";
 import { bytes } from "~/lib/format";
@@ -13,9 +13,9 @@ export interface FileRows {
 
 export interface ParsedFile extends FileRows {
   name: string;
-  /** How it was read. */
+  /** The detected format and encoding, for display. */
   format: string;
-  /** Of CSV. */
+  /** The field separator. It is set only for CSV. */
   separator?: string;
 }
 
@@ -35,7 +35,7 @@ export async function readFile(file: File): Promise<ParsedFile> {
     return { name: file.name, ...read };
   } catch (error) {
     throw new Error(
-      `${file.name} was not imported: ${(error as Error).message}. The command kalam import reads more kinds of files.`,
+      `${file.name} was not imported: ${(error as Error).message}. The kalam import command supports more file formats.`,
     );
   }
 }
@@ -75,10 +75,13 @@ function decode(
   }
 }
 
-/** The header is the first row with more than one cell: titles stand above it. An empty cell is NULL, and `""` is the empty string. */
+/**
+ * Parses CSV. The header is the first row with more than one value, which skips title rows above it. An empty field is
+ * NULL, and `""` is the empty string.
+ */
 function readCsv(text: string): FileRows & { separator: string } {
   const [declaration = "", declared] = /^sep=(.)\r?\n/i.exec(text) ?? [];
-  // Line ends may be mixed. Those inside of quoted cells stay as they are.
+  // Normalize mixed line endings, except inside quoted fields.
   const body = text
     .slice(declaration.length)
     .replace(
@@ -92,7 +95,7 @@ function readCsv(text: string): FileRows & { separator: string } {
       preview: 50,
       skipEmptyLines: "greedy",
     }).data;
-  // The right separator gives most of the first rows one width.
+  // The best separator is the one that splits most of the first rows into the same number of fields.
   const score = (delimiter: string) =>
     Math.max(
       0,
@@ -131,7 +134,7 @@ function readCsv(text: string): FileRows & { separator: string } {
   const headers = names
     .slice(0, names.findLastIndex(isFilled) + 1)
     .map((name) => name.trim());
-  // `a, b` in the header says that the space belongs to the separator.
+  // A header such as `a, b` means that the space is part of the separator.
   const isPadded =
     headers.length > 1 &&
     header.slice(1, headers.length).every((name) => name.startsWith(" "));
@@ -162,7 +165,7 @@ function markQuotedBlanks(csv: string, separator: string): string {
   );
 }
 
-/** An array of objects, or an object a line. Numbers keep all their digits. */
+/** Parses a JSON array of objects, or JSON Lines. Numbers keep their full precision. */
 function readJson(text: string): FileRows {
   const records = parse(
     text.startsWith("[")

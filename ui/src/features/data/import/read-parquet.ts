@@ -9,7 +9,7 @@ import { stringify } from "lossless-json";
 import { cellText, hex, timestampText } from "~/lib/cells";
 import type { FileRows } from "./read-file";
 
-/** A small file may unpack to more than a browser holds. */
+/** A small Parquet file can decompress to more data than fits in the browser's memory. */
 const CELLS_MAX = 20_000_000;
 const COMPRESSORS = { ZSTD: (input: Uint8Array) => decompress(input) };
 const MICROS_OF_UNIT = { MILLIS: 1_000, MICROS: 1, NANOS: 0.001 };
@@ -53,7 +53,7 @@ export async function readParquet(file: ArrayBuffer): Promise<FileRows> {
 function readerOf(element: SchemaElement): (value: unknown) => string | null {
   const { logical_type: logical, scale = 0 } = element;
   if (element.converted_type === "DECIMAL") {
-    // The library would round it to a double; without these marks it gives the stored integer.
+    // The library would round a decimal to a double. Without the type annotations, it returns the unscaled integer.
     Object.assign(element, {
       converted_type: undefined,
       logical_type: undefined,
