@@ -1,13 +1,13 @@
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { PASSWORD, World } from "./support/world";
+import { Fixture, PASSWORD } from "./support/world";
 
-const world = new World(CHAT);
+const fixture = new Fixture(CHAT);
 
 test("creates, alters, drops and restores a user, and shows it in the logs", async () => {
-  const root = await world.visit("/users");
+  const root = await fixture.visit("/users");
   const stored = () =>
-    world.cells(
+    fixture.cells(
       "SELECT role, email, deleted_at IS NULL FROM system.users WHERE user_id = 'o''neil'",
     );
   await root.press("New user");
@@ -30,7 +30,7 @@ test("creates, alters, drops and restores a user, and shows it in the logs", asy
   await root.press("Restore o'neil");
   await root.confirm("Restore", "RESTORE USER");
   expect(
-    await world
+    await fixture
       .client("o'neil", "Another-123456")
       .queryOne("SELECT CURRENT_USER() AS me"),
   ).toEqual({ me: "o'neil" });
@@ -49,27 +49,27 @@ test("creates, alters, drops and restores a user, and shows it in the logs", asy
     .toEqual([["root", "RESTORE_USER", "o'neil"]]);
   await root.fill({ "Search the log": "started" });
   await root.press("Server log");
-  await root.sees(`started address=${new URL(world.server.url).host}`);
+  await root.sees(`started address=${new URL(fixture.server.url).host}`);
 });
 
 test("kills live queries and sessions", async () => {
-  const alice = world.client("alice");
+  const alice = fixture.client("alice");
   alice.setAutoReconnect(false);
   const [killed, other] = [
     alice.live("SELECT * FROM chat.rooms"),
     alice.live("SELECT * FROM chat.messages ORDER BY id DESC LIMIT 50"),
   ];
   await Promise.all([killed.ready(), other.ready()]);
-  const [[query, session] = []] = await world.cells(
+  const [[query, session] = []] = await fixture.cells(
     "SELECT live_id, connection_id FROM system.live WHERE table_name = 'rooms'",
   );
-  const root = await world.visit("/sessions");
+  const root = await fixture.visit("/sessions");
   await root.sees("LIMIT 50");
   await root.inspect("sessions");
   await root.press(`Kill live query ${query}`);
   await root.confirm("Kill", "KILL LIVE QUERY");
   await expect.poll(() => killed.error?.code).toBe("SUBSCRIPTION_KILLED");
-  const [[ofRoot] = []] = await world.cells(
+  const [[ofRoot] = []] = await fixture.cells(
     "SELECT session_id FROM system.sessions WHERE user_id = 'root'",
   );
   await expect(alice.query(`KILL SESSION '${ofRoot}'`)).rejects.toMatchObject({
@@ -79,27 +79,27 @@ test("kills live queries and sessions", async () => {
   await root.confirm("Kill", "KILL SESSION");
   await expect
     .poll(() =>
-      world.cells("SELECT * FROM system.sessions WHERE user_id = 'alice'"),
+      fixture.cells("SELECT * FROM system.sessions WHERE user_id = 'alice'"),
     )
     .toEqual([]);
   await alice.disconnect();
 });
 
 test("flushes and compacts a table, and checks a storage", async () => {
-  await world
+  await fixture
     .client("alice")
     .query("INSERT INTO chat.messages (id) VALUES (1)");
   const sizes = () =>
     expect.poll(() =>
-      world.cells(
+      fixture.cells(
         "SELECT hot_rows, cold_rows, segments FROM system.table_sizes WHERE table_name = 'messages'",
       ),
     );
-  const root = await world.visit("/storage");
+  const root = await fixture.visit("/storage");
   await root.sees("251 rows");
   await root.press("Flush chat.messages");
   await sizes().toEqual([["0", "251", "2"]]);
-  await world.root.query(
+  await fixture.root.query(
     "UPDATE chat.messages SET body = 'edited' WHERE id < 100; STORAGE FLUSH TABLE chat.messages",
   );
   await root.press("Compact chat.messages");
@@ -115,7 +115,7 @@ test("flushes and compacts a table, and checks a storage", async () => {
 });
 
 test("shows the server's settings, API and metrics", async () => {
-  const root = await world.visit("/settings");
+  const root = await fixture.visit("/settings");
   await root.sees("server.host");
   await root.inspect("settings");
   await root.press("Only changed", "checkbox");
@@ -123,7 +123,7 @@ test("shows the server's settings, API and metrics", async () => {
     .getByRole("row", { name: /server\.port.* 0 environment/ })
     .waitFor();
   expect(await root.page.locator("main").textContent()).not.toMatch(
-    new RegExp(`server\\.host|${world.server.password}`),
+    new RegExp(`server\\.host|${fixture.server.password}`),
   );
 
   await root.command("Go to API");
@@ -136,7 +136,7 @@ test("shows the server's settings, API and metrics", async () => {
   await root.press("5 min");
   await expect
     .poll(async () => {
-      await world.root.query(
+      await fixture.root.query(
         "UPDATE chat.messages SET room_id = 2 WHERE id < 20",
       );
       return (await root.page.locator(".newest").allInnerTexts()).filter(
@@ -159,10 +159,10 @@ test("shows the server's settings, API and metrics", async () => {
 });
 
 test("a regular user sees only their own rows and no admin screens, including on a phone", async () => {
-  await world
+  await fixture
     .client("alice")
     .query("INSERT INTO chat.messages (id) VALUES (1) ON CONFLICT DO NOTHING");
-  const alice = await world.visit("/users", "alice");
+  const alice = await fixture.visit("/users", "alice");
   await alice.sees("Screen not found or not available to your role");
   expect(
     await alice.field("Screens").getByRole("link").allInnerTexts(),

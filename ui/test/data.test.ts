@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { World } from "./support/world";
+import { Fixture } from "./support/world";
 
-const world = new World(CHAT);
+const fixture = new Fixture(CHAT);
 
 test("paginates, sorts and filters rows", async () => {
-  const root = await world.visit("/data");
+  const root = await fixture.visit("/data");
   const firstId = () => expect.poll(async () => (await root.rows())[0]?.[0]);
   await root.press("messages user", "link");
   await root.sees("Rows 1–200");
@@ -33,9 +33,9 @@ test("paginates, sorts and filters rows", async () => {
 });
 
 test("inserts, edits and deletes as another user, previewing each statement", async () => {
-  const root = await world.visit("/data/chat/messages");
+  const root = await fixture.visit("/data/chat/messages");
   const stored = () =>
-    world.cells(
+    fixture.cells(
       "EXECUTE AS USER 'alice' (SELECT id, author, body FROM chat.messages ORDER BY id)",
     );
   await root.fill({ "View as user": "alice" });
@@ -68,17 +68,19 @@ test("inserts, edits and deletes as another user, previewing each statement", as
 });
 
 test("deletes one of two identical rows in a STREAM table", async () => {
-  await world.root.query(
+  await fixture.root.query(
     "INSERT INTO chat.typing VALUES (1, 'mei'), (1, 'mei')",
   );
-  const root = await world.visit("/data/chat/typing");
+  const root = await fixture.visit("/data/chat/typing");
   await root.inGrid("Delete");
   await root.confirm("Delete", "WHERE _seq =");
-  expect(await world.cells("SELECT * FROM chat.typing")).toEqual([[1, "mei"]]);
+  expect(await fixture.cells("SELECT * FROM chat.typing")).toEqual([
+    [1, "mei"],
+  ]);
 });
 
 test("creates, alters and drops a table through forms", async () => {
-  const root = await world.visit("/data");
+  const root = await fixture.visit("/data");
   await root.press("New table");
   await root.fill({
     "Table name": "orders",
@@ -107,7 +109,7 @@ test("creates, alters and drops a table through forms", async () => {
   await root.confirm("Alter table", "ACCESS_LEVEL = 'PUBLIC'");
   expect(
     (
-      await world.client("alice").query("DESCRIBE shop.orders")
+      await fixture.client("alice").query("DESCRIBE shop.orders")
     ).results[0]?.rows?.slice(1),
   ).toEqual([
     ["pieces", "BIGINT", false, false, "2", 2],
@@ -116,11 +118,11 @@ test("creates, alters and drops a table through forms", async () => {
   await root.press("Drop table");
   await root.fill({ "Name to confirm": "orders" });
   await root.confirm("Drop", "DROP TABLE shop.orders");
-  expect(await world.cells("SHOW TABLES IN shop")).toEqual([]);
+  expect(await fixture.cells("SHOW TABLES IN shop")).toEqual([]);
 });
 
 test("creates a table from a dropped file, and writes nothing from an invalid file", async () => {
-  const root = await world.visit("/data");
+  const root = await fixture.visit("/data");
   const lines = Array.from(
     { length: 8_000 },
     (_, at) => `Zoë ${at},0${at},${at}.5,2026-01-31`,
@@ -154,7 +156,7 @@ test("creates a table from a dropped file, and writes nothing from an invalid fi
   });
   await root.confirm("Import", "Windows-1252");
   expect(
-    await world.cells(
+    await fixture.cells(
       "SELECT count(*), min(first_name), min(score), min(zip) FROM people_2026",
     ),
   ).toEqual([["8001", "Jürgen", -1.5, "00"]]);

@@ -1,15 +1,15 @@
 import { createClient } from "kalam-link";
 import { expect, test } from "vitest";
 import { destructiveStatements } from "../src/features/studio/destructive";
-import { World } from "./support/world";
+import { Fixture } from "./support/world";
 
-const world = new World(
+const fixture = new Fixture(
   "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); INSERT INTO notes VALUES (1, 'a'), (2, 'b')",
 );
 
 /** The client only splits the text; it sends nothing. */
 const find = (sql: string) =>
-  destructiveStatements(sql, createClient({ url: world.server.url }));
+  destructiveStatements(sql, createClient({ url: fixture.server.url }));
 
 test.each([
   "drop table t",
@@ -49,8 +49,8 @@ test.each([
 });
 
 test("SQL Studio does not run any part of a destructive script until it is confirmed", async () => {
-  const root = await world.visit("/sql");
-  const ids = () => world.cells("SELECT id FROM notes ORDER BY id");
+  const root = await fixture.visit("/sql");
+  const ids = () => fixture.cells("SELECT id FROM notes ORDER BY id");
   await root.run(
     "INSERT INTO notes VALUES (3, 'c');\nUPDATE notes SET body = '';\nDROP TABLE notes",
   );

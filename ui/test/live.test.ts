@@ -1,12 +1,12 @@
 import { setTimeout } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { World } from "./support/world";
+import { Fixture } from "./support/world";
 
-const world = new World(CHAT);
+const fixture = new Fixture(CHAT);
 
 test("highlights and logs changes, and buffers them while paused", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   await root.fill({
     SQL: "SELECT id, author, body FROM chat.messages WHERE room_id = 1 ORDER BY id DESC",
   });
@@ -18,7 +18,7 @@ test("highlights and logs changes, and buffers them while paused", async () => {
         document.body.dataset.flashed + (target as HTMLElement).textContent;
     }),
   );
-  await world.root.query(
+  await fixture.root.query(
     "INSERT INTO chat.messages (id, room_id, author, body) VALUES (251, 1, 'mei', 'Is anybody there?'); DELETE FROM chat.messages WHERE id = 240; UPDATE chat.messages SET body = 'Never mind' WHERE id = 246",
   );
   await root.sees("3 changes");
@@ -27,31 +27,33 @@ test("highlights and logs changes, and buffers them while paused", async () => {
   await root.page.locator("body[data-flashed*='Never mind']").waitFor();
   await root.inspect("live");
   await root.press("Pause");
-  await world.root.query("DELETE FROM chat.messages WHERE id = 251");
+  await fixture.root.query("DELETE FROM chat.messages WHERE id = 251");
   await root.sees("1 change waiting");
   expect((await root.rows())[0]?.[0]).toBe("251");
   await root.press("Resume");
   await root.sees("82 rows");
   await root.press("Stop");
-  await expect.poll(() => world.cells("SELECT * FROM system.live")).toEqual([]);
+  await expect
+    .poll(() => fixture.cells("SELECT * FROM system.live"))
+    .toEqual([]);
 });
 
 test("polls an aggregate query and never runs a write", async () => {
-  const root = await world.visit("/live");
+  const root = await fixture.visit("/live");
   await root.run("SELECT 1; DELETE FROM chat.rooms WHERE true");
   await root.sees("Live accepts a single SELECT");
   await root.run("SELECT count(*) FROM chat.rooms");
   await root.sees("Polling every second");
   await root.seesRows([["3"]]);
-  await world.root.query("INSERT INTO chat.rooms VALUES (4, 'random')");
+  await fixture.root.query("INSERT INTO chat.rooms VALUES (4, 'random')");
   await root.seesRows([["4"]]);
 });
 
 test("stays responsive at 1,000 changes per second and ends with the correct rows", async () => {
-  await world.root.query(
+  await fixture.root.query(
     "CREATE TABLE scores (id INT PRIMARY KEY, points INT); INSERT INTO scores SELECT n, 0 FROM generate_series(0, 999) AS numbers(n)",
   );
-  const root = await world.visit("/live");
+  const root = await fixture.visit("/live");
   const sql = "SELECT id, points FROM scores ORDER BY points DESC, id";
   await root.run(sql);
   await root.sees("1,000 rows");
@@ -70,7 +72,7 @@ test("stays responsive at 1,000 changes per second and ends with the correct row
       const commit = commits++;
       await setTimeout(Math.max(0, began + commit * 10 - performance.now()));
       const first = ((commit * 37) % 100) * 10;
-      await world.root.query(
+      await fixture.root.query(
         "UPDATE scores SET points = (id * $1) % 997 WHERE id >= $2 AND id < $3",
         [commit, first, first + 10],
       );
@@ -99,6 +101,6 @@ test("stays responsive at 1,000 changes per second and ends with the correct row
     grid.style.minHeight = "33000px";
   });
   await root.seesRows(
-    (await world.cells(sql)).map((cells) => cells.map(String)),
+    (await fixture.cells(sql)).map((cells) => cells.map(String)),
   );
 });

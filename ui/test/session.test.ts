@@ -1,13 +1,16 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { Visitor } from "./support/visitor";
-import { World } from "./support/world";
+import { KeyboardDriver } from "./support/visitor";
+import { Fixture } from "./support/world";
 
-const world = new World("", { KALAMDB_JWT_ACCESS_SECONDS: "6" });
+const fixture = new Fixture("", { KALAMDB_JWT_ACCESS_SECONDS: "6" });
 
 test("guides a new user from sign-in to a first table, within the bundle size budgets", async () => {
-  const root = await Visitor.open(world.browser, `${world.server.url}/ui`);
+  const root = await KeyboardDriver.open(
+    fixture.browser,
+    `${fixture.server.url}/ui`,
+  );
   root.expectedFailures = /status of 401/;
   const fetched = async () => {
     const urls = await root.page.evaluate(() =>
@@ -30,7 +33,7 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
   await root.fill({ "User name": "root", Password: "not the password" });
   await root.keys("Enter");
   await root.sees("invalid user name or password");
-  await root.signIn("root", world.server.password);
+  await root.signIn("root", fixture.server.password);
   await root.sees("Your database is ready");
   await root.inspect("first-run");
   await root.press("Open an example");
@@ -38,7 +41,9 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
   await root.sees(/^SELECT$/);
   await root.command("Run");
   await root.download("Export Parquet");
-  expect(await world.cells("SELECT count(*) FROM demo.notes")).toEqual([["2"]]);
+  expect(await fixture.cells("SELECT count(*) FROM demo.notes")).toEqual([
+    ["2"],
+  ]);
   const studio = (await fetched()) - shell;
   console.log(`gzip: shell ${shell} bytes, SQL Studio ${studio} more`);
   expect(shell).toBeLessThanOrEqual(180_000);
@@ -46,8 +51,10 @@ test("guides a new user from sign-in to a first table, within the bundle size bu
 });
 
 test("drafts survive a reload, token expiry, a server restart and a revoked session", async () => {
-  await world.root.query("CREATE TABLE drafts (id INT PRIMARY KEY, body TEXT)");
-  const alice = await world.visit("/data/default/drafts", "alice");
+  await fixture.root.query(
+    "CREATE TABLE drafts (id INT PRIMARY KEY, body TEXT)",
+  );
+  const alice = await fixture.visit("/data/default/drafts", "alice");
   alice.expectedFailures =
     /ERR_CONNECTION|ERR_EMPTY|WebSocket connection|status of 401/;
   const renewal = async () =>
@@ -60,22 +67,22 @@ test("drafts survive a reload, token expiry, a server restart and a revoked sess
   await renewal();
   await alice.page.reload();
   await renewal();
-  await world.server.stop("SIGKILL");
+  await fixture.server.stop("SIGKILL");
   await alice.sees("Reconnecting");
-  await world.server.start();
+  await fixture.server.start();
   await alice.page.getByText("Reconnecting").waitFor({ state: "hidden" });
   await alice.press("Run");
   await alice.seesRows([["typed"]]);
 
   await alice.command("default.drafts");
   await alice.press("Insert row");
-  await world.root.query("ALTER USER 'alice' SET PASSWORD 'Another-123456'");
+  await fixture.root.query("ALTER USER 'alice' SET PASSWORD 'Another-123456'");
   await alice.sees("Your session has ended");
   await alice.fill({ Password: "Another-123456" });
   await alice.keys("Enter");
   await alice.confirm("Insert", "VALUES (1, 'half a thought')");
   expect(
-    await world.cells("EXECUTE AS USER 'alice' (SELECT body FROM drafts)"),
+    await fixture.cells("EXECUTE AS USER 'alice' (SELECT body FROM drafts)"),
   ).toEqual([["half a thought"]]);
 
   const window = await alice.page.context().newPage();
@@ -83,7 +90,7 @@ test("drafts survive a reload, token expiry, a server restart and a revoked sess
   await window.getByText("half a thought").waitFor();
   await alice.press("Sign out");
   await window.getByText("Your session has ended").waitFor();
-  await alice.signIn("root", world.server.password);
+  await alice.signIn("root", fixture.server.password);
   await alice.sees("No rows");
   await alice.press("SQL Studio", "link");
   expect(await alice.field("SQL").textContent()).not.toContain("kept");
@@ -91,7 +98,7 @@ test("drafts survive a reload, token expiry, a server restart and a revoked sess
 
 test("serves a strict content security policy, and assets with or without gzip", async () => {
   const get = (path: string, headers = {}) =>
-    fetch(world.server.url + path, { headers });
+    fetch(fixture.server.url + path, { headers });
   const page = await get("/ui/data/a/b");
   expect(page.headers.get("content-security-policy")).toMatch(
     /^default-src 'none'(?!.*'unsafe-)/,

@@ -2,14 +2,14 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { World } from "./support/world";
+import { Fixture } from "./support/world";
 
-const world = new World(CHAT, {
+const fixture = new Fixture(CHAT, {
   KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS: "600000",
 });
 
 test("autocompletes from the schema, including a newly created table", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   await root.run("CREATE TABLE chat.fresh (id INT PRIMARY KEY, mileage INT)");
   await root.sees("created successfully");
   for (const [typed, offered] of [
@@ -31,7 +31,7 @@ test("autocompletes from the schema, including a newly created table", async () 
 });
 
 test("runs several statements, a selection, the statement at the cursor and parameters, separately in each tab", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   await root.run("SELECT '😀;' AS a;\nSELECT 2 AS b");
   await root.seesRows([["2"]]);
   await root.press("Result 1");
@@ -51,7 +51,7 @@ test("runs several statements, a selection, the statement at the cursor and para
   await root.press("Run");
   await root.sees("Inserted 1 row");
   expect(
-    await world.cells(
+    await fixture.cells(
       "DELETE FROM chat.messages WHERE room_id IS NULL RETURNING id, body",
     ),
   ).toEqual([["9007199254740993", "it's"]]);
@@ -62,7 +62,7 @@ test("runs several statements, a selection, the statement at the cursor and para
 });
 
 test("saved queries and history are private and follow the user across browsers; EXPLAIN renders as a tree", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   await root.run("CREATE USER 'bob' WITH PASSWORD 'not-for-the-history'");
   await root.sees("User 'bob' created");
   const sql =
@@ -72,15 +72,15 @@ test("saved queries and history are private and follow the user across browsers;
   await root.fill({ Name: "Busiest authors" });
   await root.confirm("Save", "SAVE QUERY 'Busiest authors'");
   expect(
-    await world.cells("SELECT query, parameters FROM system.saved_queries"),
+    await fixture.cells("SELECT query, parameters FROM system.saved_queries"),
   ).toEqual([[sql, "[20]"]]);
   expect(
     (
-      await world.client("alice").query("SELECT * FROM system.saved_queries")
+      await fixture.client("alice").query("SELECT * FROM system.saved_queries")
     ).rows(),
   ).toEqual([]);
 
-  const other = await world.visit("/sql");
+  const other = await fixture.visit("/sql");
   await other.press(/^Busiest authors/);
   await other.press("Run");
   await other.sees("15 rows");
@@ -98,19 +98,19 @@ test("saved queries and history are private and follow the user across browsers;
     .waitFor();
   await other.inspect("explain");
   expect(
-    String(await world.cells("SELECT query FROM system.query_history")),
+    String(await fixture.cells("SELECT query FROM system.query_history")),
   ).not.toContain("not-for-the-history");
   await other.press("Clear history");
   await other.confirm("Delete", "CLEAR QUERY HISTORY");
   expect(
-    await world.cells(
+    await fixture.cells(
       "SELECT name FROM system.saved_queries UNION ALL SELECT name FROM system.query_history",
     ),
   ).toEqual([]);
 });
 
 test("formats SQL, and shows an error with its location, its hint and earlier results", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   root.expectedFailures = /status of 40[04]/;
   await root.fill({ SQL: "select id,name from chat.rooms" });
   await root.press("Format");
@@ -129,9 +129,9 @@ test("formats SQL, and shows an error with its location, its hint and earlier re
 });
 
 test("cancelling stops the statement on the server", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   const metrics = async () =>
-    (await fetch(`${world.server.url}/metrics`)).text();
+    (await fetch(`${fixture.server.url}/metrics`)).text();
   await root.run(
     "SELECT sum(a.n * b.n % 7) FROM generate_series(1, 1000000) a(n), generate_series(1, 1000000) b(n)",
   );
@@ -142,7 +142,7 @@ test("cancelling stops the statement on the server", async () => {
 });
 
 test("scrolls to the middle and the end of a million rows", async () => {
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   await root.run(
     "SELECT n, 'row ' || n AS label FROM generate_series(1, 1000000) AS numbers(n) ORDER BY n",
   );
@@ -165,12 +165,12 @@ test("scrolls to the middle and the end of a million rows", async () => {
 test("every type survives display, export and import, and stored text is never interpreted", async () => {
   const columns =
     "(id BIGINT PRIMARY KEY, t TEXT, j JSON, y BYTES, n DECIMAL(30,4), ts TIMESTAMP, dt DATETIME, d DATE, c TIME, b BOOLEAN, f DOUBLE, u UUID, e EMBEDDING(2))";
-  await world.root.query(`CREATE TABLE kinds ${columns}; CREATE TABLE copied ${columns};
+  await fixture.root.query(`CREATE TABLE kinds ${columns}; CREATE TABLE copied ${columns};
     INSERT INTO kinds VALUES (-9007199254740993, '<img src=x onerror=alert(1)>', '{"big":9007199254740993}', X'00ff41', -12345678901234567890.0123, '9999-12-31 23:59:59.999999',
       '1969-12-31T23:59:50.000001Z', '2026-01-31', '12:30:00', true, -1e300, '67e55044-10b1-426f-9247-bb680e5fe0c8', '[0.5,-1]');
     INSERT INTO kinds (id, y) VALUES (4, X'fb01');
     INSERT INTO kinds (id, t) VALUES (2, '=1+1'), (3, 'a,"b"\n\\''ü')`);
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   await root.run("SELECT * FROM kinds ORDER BY id");
   await root.sees("<img src=x onerror=alert(1)>");
   expect(await root.page.locator("main img").count()).toBe(0);
@@ -189,20 +189,20 @@ test("every type survives display, export and import, and stored text is never i
   expect(String(files.get("csv"))).toContain("2,'=1+1,");
   const checkCopy = async () => {
     const all = (table: string) =>
-      world.cells(
+      fixture.cells(
         `SELECT *, CAST(ts AS TEXT) AS exact FROM ${table} ORDER BY id`,
       );
     expect(await all("copied")).toEqual(await all("kinds"));
-    await world.root.query("DELETE FROM copied WHERE true");
+    await fixture.root.query("DELETE FROM copied WHERE true");
   };
   await root.command("default.copied");
   for (const [format, content] of files) {
     await root.drop(`kinds.${format}`, content);
     await root.confirm("Import", "INSERT INTO");
     await checkCopy();
-    const file = join(world.server.folder, `kinds.${format}`);
+    const file = join(fixture.server.folder, `kinds.${format}`);
     writeFileSync(file, content);
-    world.server.shell(
+    fixture.server.shell(
       "import",
       file,
       "--into",

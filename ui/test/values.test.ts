@@ -1,17 +1,17 @@
 // Values that are easy to lose or misread: empty strings, large values and times.
 import { expect, test } from "vitest";
-import { World } from "./support/world";
+import { Fixture } from "./support/world";
 
 const STARTED = Date.now();
-const world = new World("", {
+const fixture = new Fixture("", {
   KALAMDB_LIMITS_RESULT_BYTES_MAX: "1048576",
 });
 
 test("the insert form keeps the empty string, NULL and the default apart", async () => {
-  await world.root.query(
+  await fixture.root.query(
     "CREATE TABLE form (id INT PRIMARY KEY, plain TEXT, preset TEXT DEFAULT 'x', needed TEXT NOT NULL, raw BYTES)",
   );
-  const root = await world.visit("/data/default/form");
+  const root = await fixture.visit("/data/default/form");
   await root.press("Insert row");
   await root.fill({ id: "1" });
   await root.sees("Enter a value for needed");
@@ -27,7 +27,7 @@ test("the insert form keeps the empty string, NULL and the default apart", async
   await root.fill({ id: "2", needed: "n" });
   await root.confirm("Insert", "VALUES (2, NULL, DEFAULT, 'n', NULL)");
   expect(
-    await world.cells(
+    await fixture.cells(
       "SELECT plain, preset, needed, encode(raw, 'hex') FROM form ORDER BY id",
     ),
   ).toEqual([
@@ -44,38 +44,38 @@ test.each([
   async (name, columns) => {
     const definition =
       "(id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), a TEXT, b TEXT, raw BYTES)";
-    await world.root.query(`CREATE TABLE ${name} ${definition}; CREATE TABLE ${name}_copy ${definition};
+    await fixture.root.query(`CREATE TABLE ${name} ${definition}; CREATE TABLE ${name}_copy ${definition};
     INSERT INTO ${name} (a, b, raw) VALUES ('', NULL, X''), (NULL, '', NULL), (' ', ',"",', NULL), ('"', 'x\n""\ny', X'00'), (NULL, NULL, NULL)`);
     const select = (table: string) =>
       `SELECT ${columns} FROM ${table} ORDER BY id`;
-    const root = await world.visit("/sql");
+    const root = await fixture.visit("/sql");
     await root.run(select(name));
     const csv = await root.download("Export CSV");
     await root.command(`default.${name}_copy`);
     await root.drop("rows.csv", csv);
     await root.press(/^Import \d blank rows? as NULL/, "checkbox");
     await root.confirm("Import", "INSERT INTO");
-    expect(await world.cells(select(`${name}_copy`))).toEqual(
-      await world.cells(select(name)),
+    expect(await fixture.cells(select(`${name}_copy`))).toEqual(
+      await fixture.cells(select(name)),
     );
   },
 );
 
 test("a quoted empty CSV cell is NULL where the type has no empty value, and NULL never becomes the empty string", async () => {
-  await world.root.query(
+  await fixture.root.query(
     "CREATE TABLE quoted (id INT PRIMARY KEY, n INT, t TEXT NOT NULL)",
   );
-  const root = await world.visit("/data/default/quoted");
+  const root = await fixture.visit("/data/default/quoted");
   await root.drop("null.csv", "id,n,t\n1,,\n");
   await root.sees("t needs a value");
   await root.keys("Escape");
   await root.drop("quoted.csv", '\n"id";"n";"t";""\n"1";"";"";""\n\n;;;\n');
   await root.confirm("Import", "VALUES (1, NULL, '')");
-  expect(await world.cells("SELECT * FROM quoted")).toEqual([[1, null, ""]]);
+  expect(await fixture.cells("SELECT * FROM quoted")).toEqual([[1, null, ""]]);
 });
 
 test("a table created from JSON keeps strings as text", async () => {
-  const root = await world.visit("/data");
+  const root = await fixture.visit("/data");
   await root.drop(
     "versions.json",
     '[{"id": 1, "version": "2.10", "size": 2.5, "day": "2026-01-31"}]',
@@ -85,22 +85,22 @@ test("a table created from JSON keeps strings as text", async () => {
 
 test("a page that exceeds the result limit opens truncated, and cells are viewed and edited whole", async () => {
   const body = `${"é".repeat(60_000)}end`;
-  await world.root.query(`CREATE TABLE large (id INT PRIMARY KEY, body TEXT, doc JSON, raw BYTES, e EMBEDDING(1500));
+  await fixture.root.query(`CREATE TABLE large (id INT PRIMARY KEY, body TEXT, doc JSON, raw BYTES, e EMBEDDING(1500));
     CREATE VIEW large_view AS SELECT * FROM large;
     CREATE STREAM TABLE large_stream (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 3600)`);
   for (let id = 1; id <= 12; id += 1) {
-    await world.root.query("INSERT INTO large VALUES ($1, $2, $3, $4, $5)", [
+    await fixture.root.query("INSERT INTO large VALUES ($1, $2, $3, $4, $5)", [
       id,
       body + id,
       JSON.stringify({ body, last: true }),
       new Uint8Array(2_000).fill(255),
       Array.from({ length: 1_500 }, (_, at) => at),
     ]);
-    await world.root.query("INSERT INTO large_stream VALUES (1, $1)", [
+    await fixture.root.query("INSERT INTO large_stream VALUES (1, $1)", [
       body + id,
     ]);
   }
-  const root = await world.visit("/sql");
+  const root = await fixture.visit("/sql");
   root.expectedFailures = /status of 4\d\d/;
   const open = async (table: string) => {
     await root.command(`default.${table}`);
@@ -121,7 +121,7 @@ test("a page that exceeds the result limit opens truncated, and cells are viewed
   await expect.poll(() => root.field("body").inputValue()).toBe(`${body}1`);
   await root.keys("ArrowRight", "!", "Enter");
   await root.confirm("Update", "WHERE id = 1");
-  expect(await world.cells("SELECT body FROM large WHERE id = 1")).toEqual([
+  expect(await fixture.cells("SELECT body FROM large WHERE id = 1")).toEqual([
     [`${body}1!`],
   ]);
   await root.press("body text");
@@ -141,9 +141,9 @@ test("a page that exceeds the result limit opens truncated, and cells are viewed
 });
 
 test("every screen shows times in UTC and says so", async () => {
-  await world.root.query(`CREATE TABLE times (id INT PRIMARY KEY, at DATETIME);
+  await fixture.root.query(`CREATE TABLE times (id INT PRIMARY KEY, at DATETIME);
     INSERT INTO times VALUES (1, '2026-01-31T23:30:00Z')`);
-  const root = await world.visit("/data/default/times");
+  const root = await fixture.visit("/data/default/times");
   await root.sees("datetime, UTC");
   await root.seesRows([["1", "2026-01-31 23:30:00Z"]]);
 
@@ -151,7 +151,7 @@ test("every screen shows times in UTC and says so", async () => {
   await root.sees("No changes yet");
   await root.seesRows([["1", "2026-01-31 23:30:00Z"]]);
   const before = Date.now();
-  await world.root.query("DELETE FROM times WHERE id = 1");
+  await fixture.root.query("DELETE FROM times WHERE id = 1");
   const change = await root.page
     .getByText(/^\d\d:\d\d:\d\d UTC$/)
     .textContent();

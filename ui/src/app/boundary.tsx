@@ -3,7 +3,7 @@ import { Button } from "~/components/button";
 import { ErrorBox } from "~/components/states";
 
 /** An error boundary for lazily loaded code, which fails to load while the server is down or after an upgrade. */
-export class Boundary extends Component<
+export class ErrorBoundary extends Component<
   { fallback?: ReactNode; children: ReactNode },
   { error?: Error }
 > {

@@ -9,7 +9,7 @@ import { session, useConnection } from "~/lib/connection";
 import { notice, notify } from "~/lib/notices";
 import { useStore } from "~/lib/store";
 import { toggleTheme } from "~/lib/theme";
-import { Boundary } from "./boundary";
+import { ErrorBoundary } from "./boundary";
 import { type Screen, useScreens } from "./screens";
 
 const Palette = lazy(async () => ({
@@ -38,7 +38,7 @@ export function Layout({ isOffline }: { isOffline: boolean }): ReactNode {
             Connection to the server lost. Reconnecting… Your input is saved.
           </output>
         )}
-        <Boundary key={screen?.path} fallback={<Loading />}>
+        <ErrorBoundary key={screen?.path} fallback={<Loading />}>
           {screen ? (
             <screen.Page />
           ) : (
@@ -49,11 +49,11 @@ export function Layout({ isOffline }: { isOffline: boolean }): ReactNode {
               Choose a screen from the menu, or sign in as a dba.
             </Empty>
           )}
-        </Boundary>
+        </ErrorBoundary>
         {hasPalette && (
-          <Boundary>
+          <ErrorBoundary>
             <Palette onClose={() => setPalette(false)} />
-          </Boundary>
+          </ErrorBoundary>
         )}
         <Notice />
       </main>

@@ -1,7 +1,7 @@
 import type { ReactNode } from "react";
 
 /** A scrollable region. It is focusable so that keyboard users can scroll it. */
-export function Scrolling({
+export function ScrollArea({
   label,
   className,
   children,
@@ -19,5 +19,5 @@ export function Scrolling({
 }
 
 export function Code(props: { label: string; children: string }): ReactNode {
-  return <Scrolling className="code" {...props} />;
+  return <ScrollArea className="code" {...props} />;
 }

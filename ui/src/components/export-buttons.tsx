@@ -14,8 +14,8 @@ async function download(
   name: string,
   format: ExportFormat,
 ): Promise<void> {
-  const { exported } = await import("~/lib/export");
-  const href = URL.createObjectURL(exported(set, format));
+  const { exportRows } = await import("~/lib/export");
+  const href = URL.createObjectURL(exportRows(set, format));
   Object.assign(document.createElement("a"), {
     href,
     download: `${name}.${format.toLowerCase()}`,

@@ -59,7 +59,7 @@ export function TextField({
 }
 
 /** A multiline text field. Enter submits the form, and Shift+Enter inserts a line break. */
-export function LinesField({
+export function MultilineField({
   label,
   hint,
   compact,

@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { Scrolling } from "./code";
+import { ScrollArea } from "./code";
 
 export const LIST_ROWS_MAX = 200;
 
@@ -13,7 +13,7 @@ interface Props<T> {
   /** The text for an empty list. It should suggest a next step. */
   empty: string;
   /** Whether the screen has a search field. If so, a long list is truncated. */
-  isSearched?: boolean;
+  isSearchable?: boolean;
 }
 
 /** A short table with action buttons in each row. On a narrow screen, each row is laid out as a block. */
@@ -24,12 +24,12 @@ export function List<T>({
   columns,
   actions,
   empty,
-  isSearched,
+  isSearchable,
 }: Props<T>): ReactNode {
   if (items.length === 0) return <p className="none">{empty}</p>;
-  const shown = isSearched ? items.slice(0, LIST_ROWS_MAX) : items;
+  const shown = isSearchable ? items.slice(0, LIST_ROWS_MAX) : items;
   return (
-    <Scrolling className="list" label={label}>
+    <ScrollArea className="list" label={label}>
       <table>
         <thead>
           <tr>
@@ -65,7 +65,7 @@ export function List<T>({
           Showing the first {LIST_ROWS_MAX}. Search to find the rest.
         </p>
       )}
-    </Scrolling>
+    </ScrollArea>
   );
 }
 

@@ -1,6 +1,6 @@
 import type { ReactNode, SubmitEvent } from "react";
 import { attempt } from "~/lib/attempt";
-import { useChange } from "~/lib/queries";
+import { useSqlMutation } from "~/lib/queries";
 import { Button } from "./button";
 import { Code } from "./code";
 import { Dialog } from "./dialog";
@@ -33,13 +33,13 @@ export function StatementDialog({
   children,
   ...dialog
 }: Props): ReactNode {
-  const change = useChange();
-  const made = attempt(sql);
+  const change = useSqlMutation();
+  const statement = attempt(sql);
   const submit = (event: SubmitEvent) => {
     event.preventDefault();
-    if (made instanceof Error || change.isPending) return;
+    if (statement instanceof Error || change.isPending) return;
     change.mutate(
-      { sql: made, params },
+      { sql: statement, params },
       {
         onSuccess() {
           dialog.onClose();
@@ -52,10 +52,10 @@ export function StatementDialog({
     <Dialog {...dialog}>
       <form onSubmit={submit}>
         {children}
-        {made instanceof Error ? (
-          <p className="code muted">{made.message}</p>
+        {statement instanceof Error ? (
+          <p className="code muted">{statement.message}</p>
         ) : (
-          <Code label="SQL to run">{made}</Code>
+          <Code label="SQL to run">{statement}</Code>
         )}
         <ErrorBox error={change.error} />
         <footer>
@@ -63,7 +63,7 @@ export function StatementDialog({
           <Button
             type="submit"
             look={isDangerous ? "danger" : "primary"}
-            disabled={made instanceof Error}
+            disabled={statement instanceof Error}
             aria-busy={change.isPending}
           >
             {action}

@@ -60,7 +60,7 @@ export function ErrorBox({
 }
 
 /** Renders a query's data. Earlier data stays on screen while the server is unreachable, so unsaved input survives. */
-export function Loaded<T>({
+export function QueryContent<T>({
   query,
   children,
 }: {

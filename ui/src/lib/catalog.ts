@@ -21,20 +21,20 @@ export interface Namespace {
 
 const BUILT_IN = ["system", "information_schema"];
 const REFRESH_MS = 10_000;
-const STATEMENTS_AT_ONCE = 500;
+const STATEMENTS_PER_REQUEST = 500;
 
 async function readCatalog(client: KalamClient): Promise<Namespace[]> {
-  const answer =
+  const response =
     await client.query(`SELECT schema_name AS name FROM information_schema.schemata ORDER BY 1;
     SELECT table_schema || '.' || table_name AS owner, column_name AS name, data_type AS type FROM information_schema.columns ORDER BY ordinal_position`);
   const columns = Map.groupBy(
-    answer.rows<{ owner: string; name: string; type: string }>(1),
+    response.rows<{ owner: string; name: string; type: string }>(1),
     ({ owner }) => owner,
   );
-  const names = answer.rows<{ name: string }>(0).map(({ name }) => name);
+  const names = response.rows<{ name: string }>(0).map(({ name }) => name);
   const namespaces: Namespace[] = [];
   while (names.length > 0) {
-    const some = names.splice(0, STATEMENTS_AT_ONCE);
+    const some = names.splice(0, STATEMENTS_PER_REQUEST);
     const shown = await client.query(
       some.map((name) => `SHOW TABLES IN ${identifier(name)}`).join(";"),
     );

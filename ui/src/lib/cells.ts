@@ -12,8 +12,8 @@ export interface RowSet {
 const DAY_MS = 86_400_000;
 const PREVIEW_CHARS_MAX = 300;
 
-export function rowSetOf(answer: QueryAnswer, statement = 0): RowSet {
-  const { schema: fields = [], rows = [] } = answer.results[statement] ?? {};
+export function rowSetOf(response: QueryAnswer, statement = 0): RowSet {
+  const { schema: fields = [], rows = [] } = response.results[statement] ?? {};
   for (const { name, index, data_type } of fields) {
     const isRounded = (cells: Cells) =>
       Math.abs(cells[index] as number) > Number.MAX_SAFE_INTEGER;
@@ -23,12 +23,13 @@ export function rowSetOf(answer: QueryAnswer, statement = 0): RowSet {
     )
       continue;
     // A JavaScript number cannot hold microseconds up to the year 9999. The client's row objects have them as strings.
-    const namesakes = fields
+    const duplicates = fields
       .slice(0, index)
       .filter((field) => field.name === name).length;
-    const exact = answer.rows(statement);
+    const exact = response.rows(statement);
     for (const [at, cells] of rows.entries())
-      cells[index] = exact[at]?.[namesakes ? `${name}_${namesakes + 1}` : name];
+      cells[index] =
+        exact[at]?.[duplicates ? `${name}_${duplicates + 1}` : name];
   }
   return { fields, rows };
 }

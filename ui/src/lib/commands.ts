@@ -10,18 +10,18 @@ export interface Command {
   run: () => void;
 }
 
-const offered = new Set<{ current: Command[] }>();
+const registered = new Set<{ current: Command[] }>();
 
 export function currentCommands(): Command[] {
-  return [...offered].flatMap(({ current }) => current);
+  return [...registered].flatMap(({ current }) => current);
 }
 
 export function useCommands(commands: (Command | false)[]): void {
   const latest = useRef<Command[]>([]);
   latest.current = commands.filter((command) => command !== false);
   useEffect(() => {
-    offered.add(latest);
-    return () => void offered.delete(latest);
+    registered.add(latest);
+    return () => void registered.delete(latest);
   }, []);
 }
 

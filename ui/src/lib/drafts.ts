@@ -48,7 +48,7 @@ export interface Form<T> {
   bind: <K extends keyof T>(
     field: K,
   ) => { value: T[K]; onChange: (value: T[K]) => void };
-  forget: () => void;
+  discard: () => void;
 }
 
 /** Keeps a form's values in a draft. Only edited fields are stored, so the other fields track `initial`. */
@@ -62,6 +62,6 @@ export function useForm<T extends object>(name: string, initial: T): Form<T> {
       value: values[field],
       onChange: (value) => setChanged({ ...changed, [field]: value }),
     }),
-    forget: () => setChanged(undefined),
+    discard: () => setChanged(undefined),
   };
 }

@@ -3,11 +3,11 @@ import type { SchemaElement } from "hyparquet";
 import { parquetWriteBuffer } from "hyparquet-writer";
 import type { DataType, Field } from "kalam-link";
 import { cellText, type RowSet } from "./cells";
-import { guarded } from "./formulas";
+import { escapeFormula } from "./formulas";
 
 export type ExportFormat = "CSV" | "JSON" | "Parquet";
 
-export function exported(set: RowSet, format: ExportFormat): Blob {
+export function exportRows(set: RowSet, format: ExportFormat): Blob {
   return new Blob({ CSV: csv, JSON: json, Parquet: parquet }[format](set));
 }
 
@@ -29,12 +29,14 @@ function csv({ fields, rows }: RowSet): BlobPart[] {
         const text = fileText(cells[index], type);
         return text === null
           ? ""
-          : quote(/Text|Json|Bytes/.test(String(type)) ? guarded(text) : text);
+          : quote(
+              /Text|Json|Bytes/.test(String(type)) ? escapeFormula(text) : text,
+            );
       })
       .join(","),
   );
   return [
-    `\ufeff${[fields.map(({ name }) => quote(guarded(name))).join(","), ...lines].join("\r\n")}\r\n`,
+    `\ufeff${[fields.map(({ name }) => quote(escapeFormula(name))).join(","), ...lines].join("\r\n")}\r\n`,
   ];
 }
 

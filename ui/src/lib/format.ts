@@ -20,7 +20,7 @@ export function duration(ms: number): string {
 }
 
 /** Formats a time as `2026-01-31 12:30 UTC`. Every screen uses UTC, so that times match query results and logs. */
-export function moment(iso: string | null): string {
+export function formatDateTime(iso: string | null): string {
   return iso
     ? `${new Date(iso).toISOString().slice(0, 16).replace("T", " ")} UTC`
     : "–";

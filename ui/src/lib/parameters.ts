@@ -15,14 +15,14 @@ export const QUOTED_TEXT =
     .source;
 
 /** Matches parameters. It also matches strings, quoted identifiers and comments, so that their contents are skipped. */
-const PIECES = new RegExp(
+const TOKENS = new RegExp(
   String.raw`${QUOTED_TEXT}|--[^\n]*|/\*.*?(?:\*/|$)|\$(\d+)`,
   "gs",
 );
 
 export function parameterCount(sql: string): number {
   let highest = 0;
-  for (const [, , number] of sql.matchAll(PIECES))
+  for (const [, , number] of sql.matchAll(TOKENS))
     highest = Math.max(highest, Number(number ?? 0));
   return Math.min(highest, FIELDS_MAX);
 }

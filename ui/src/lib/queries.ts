@@ -23,10 +23,10 @@ interface ReadOptions {
   everyMs?: number;
 }
 
-function useAnswer<T>(
+function useSqlQuery<T>(
   sql: string,
   { params, everyMs }: ReadOptions,
-  select: (answer: QueryAnswer) => T,
+  select: (response: QueryAnswer) => T,
 ): UseQueryResult<T> {
   const { client } = useConnection();
   return useQuery({
@@ -38,8 +38,8 @@ function useAnswer<T>(
   });
 }
 
-function objectsOf<T>(answer: QueryAnswer): T[] {
-  return answer.rows<T>();
+function objectsOf<T>(response: QueryAnswer): T[] {
+  return response.rows<T>();
 }
 
 /** Returns a query's rows as objects. BIGINT values and timestamps are strings. */
@@ -47,7 +47,7 @@ export function useRows<T>(
   sql: string,
   options: ReadOptions = {},
 ): UseQueryResult<T[]> {
-  return useAnswer(sql, options, objectsOf<T>);
+  return useSqlQuery(sql, options, objectsOf<T>);
 }
 
 /** Returns a query's rows in the form that a grid takes. */
@@ -55,14 +55,18 @@ export function useRowSet(
   sql: string,
   options: ReadOptions = {},
 ): UseQueryResult<RowSet> {
-  return useAnswer(sql, options, rowSetOf);
+  return useSqlQuery(sql, options, rowSetOf);
 }
 
 /** The number of SQL characters shown in the toast when the response has no message. */
 const SHOWN_CHARS = 80;
 
 /** Returns a mutation that runs a statement, shows a toast on success, and refetches the screen's queries. */
-export function useChange(): UseMutationResult<QueryAnswer, Error, Statement> {
+export function useSqlMutation(): UseMutationResult<
+  QueryAnswer,
+  Error,
+  Statement
+> {
   const { client } = useConnection();
   const cache = useQueryClient();
   return useMutation({
@@ -74,6 +78,6 @@ export function useChange(): UseMutationResult<QueryAnswer, Error, Statement> {
 }
 
 /** Returns a SQL condition that searches the columns for `$1`, ignoring case. */
-export function searching(columns: string): string {
+export function searchCondition(columns: string): string {
   return `strpos(lower(concat_ws(' ', ${columns})), lower(trim($1))) > 0`;
 }

@@ -44,24 +44,24 @@ export function literal(text: string | null, type: string): string {
   if (text === null) return "NULL";
   if (isTextType(type)) return quoted(text);
   const bare = text.trim();
-  const refuse = (expected: string) =>
+  const invalid = (expected: string) =>
     new Error(`“${bare.slice(0, 40)}” is not ${expected}`);
   if (isNumberType(type)) {
     if (NUMBER.test(bare))
       return type.endsWith("INT") ? bare.replace(/(?<=\d)\.0*$/, "") : bare;
     if (/^(NaN|-?Infinity)$/.test(bare)) return `CAST('${bare}' AS ${type})`;
-    throw refuse("a number like 1234.5");
+    throw invalid("a number like 1234.5");
   }
   if (type === "BOOLEAN") {
     if (/^(true|t|yes|y|1)$/i.test(bare)) return "TRUE";
     if (/^(false|f|no|n|0)$/i.test(bare)) return "FALSE";
-    throw refuse("true or false");
+    throw invalid("true or false");
   }
   if (type === "BYTES") {
     const digits = bare.replace(/^[\\0]x/, "");
     if (digits.length % 2 === 0 && !/[^\da-f]/i.test(digits))
       return `X'${digits}'`;
-    throw refuse("hexadecimal like \\x00ff");
+    throw invalid("hexadecimal like \\x00ff");
   }
   return quoted(bare);
 }

@@ -14,7 +14,7 @@ const SIZES = {
   wide: WIDE,
 };
 
-export class Visitor {
+export class KeyboardDriver {
   readonly page: Page;
   /** The console errors to ignore. Chromium logs every failed request, including those that a test causes. */
   expectedFailures: RegExp | undefined;
@@ -23,7 +23,7 @@ export class Visitor {
     this.page = page;
   }
 
-  static async open(browser: Browser, url: string): Promise<Visitor> {
+  static async open(browser: Browser, url: string): Promise<KeyboardDriver> {
     const context = await browser.newContext({
       viewport: WIDE,
       locale: "en-GB",
@@ -32,38 +32,38 @@ export class Visitor {
     });
     const page = await context.newPage();
     page.setDefaultTimeout(120_000);
-    const visitor = new Visitor(page);
-    const faults: string[] = [];
+    const driver = new KeyboardDriver(page);
+    const errors: string[] = [];
     const checkHost = (to: { url: () => string }) =>
-      new URL(to.url()).host === new URL(url).host || faults.push(to.url());
+      new URL(to.url()).host === new URL(url).host || errors.push(to.url());
     page.on("request", checkHost).on("websocket", checkHost);
-    page.on("pageerror", (error) => faults.push(String(error.stack)));
+    page.on("pageerror", (error) => errors.push(String(error.stack)));
     page.on(
       "console",
       (line) =>
         line.type() === "error" &&
-        !visitor.expectedFailures?.test(line.text()) &&
-        faults.push(line.text()),
+        !driver.expectedFailures?.test(line.text()) &&
+        errors.push(line.text()),
     );
     onTestFinished(async ({ task }) => {
       if (task.result?.state === "fail")
         console.log(await page.locator("main").textContent());
       await context.close();
-      expect(faults).toEqual([]);
+      expect(errors).toEqual([]);
     });
     await page.goto(url);
-    return visitor;
+    return driver;
   }
 
   /** The open dialog, or else the page. */
-  get #front(): Locator {
+  get #activeScope(): Locator {
     return this.page
       .locator("dialog[open], body:not(:has(dialog[open]))")
       .last();
   }
 
   field(label: string): Locator {
-    return this.#front.getByLabel(label, { exact: true }).last();
+    return this.#activeScope.getByLabel(label, { exact: true }).last();
   }
 
   async reach(target: Locator): Promise<void> {
@@ -91,7 +91,7 @@ export class Visitor {
     role: "button" | "link" | "checkbox" = "button",
   ): Promise<void> {
     await this.reach(
-      this.#front
+      this.#activeScope
         .getByRole(role, { name, exact: true, disabled: false })
         .last(),
     );
@@ -120,7 +120,7 @@ export class Visitor {
   }
 
   async sees(text: string | RegExp): Promise<void> {
-    await this.#front
+    await this.#activeScope
       .getByText(text)
       .filter({ visible: true })
       .first()
@@ -136,7 +136,7 @@ export class Visitor {
   /** Checks the SQL that a dialog shows, and runs it. */
   async confirm(action: string, sql: string | RegExp): Promise<void> {
     await this.sees(sql);
-    const dialog = await this.#front.elementHandle();
+    const dialog = await this.#activeScope.elementHandle();
     await this.press(action);
     await dialog?.waitForElementState("hidden");
   }

@@ -4,11 +4,11 @@ import type { Browser } from "playwright-core";
 import { afterAll, beforeAll } from "vitest";
 import { launch } from "../../../link-ts/test/support/pages";
 import { TestServer } from "../../../link-ts/test/support/server";
-import { Visitor } from "./visitor";
+import { KeyboardDriver } from "./visitor";
 
 export const PASSWORD = "Secret-123456";
 
-export class World {
+export class Fixture {
   readonly server: TestServer;
   root!: KalamClient;
   browser!: Browser;
@@ -41,15 +41,15 @@ export class World {
   }
 
   /** Opens a path in a new browser context and signs in. */
-  async visit(path: string, user = "root"): Promise<Visitor> {
-    const visitor = await Visitor.open(
+  async visit(path: string, user = "root"): Promise<KeyboardDriver> {
+    const driver = await KeyboardDriver.open(
       this.browser,
       `${this.server.url}/ui${path}`,
     );
-    await visitor.signIn(
+    await driver.signIn(
       user,
       user === "root" ? this.server.password : PASSWORD,
     );
-    return visitor;
+    return driver;
   }
 }

@@ -7,7 +7,7 @@ export interface Cursor {
 }
 
 /** Returns the cursor position after a spreadsheet navigation key, or `undefined` for any other key. */
-export function moved(
+export function moveCursor(
   { row, column }: Cursor,
   event: KeyboardEvent,
   rowsPerPage: number,
@@ -28,7 +28,11 @@ export function moved(
   return found && { row: row + found[0], column: column + found[1] };
 }
 
-export function within(cursor: Cursor, rows: number, columns: number): Cursor {
+export function clampCursor(
+  cursor: Cursor,
+  rows: number,
+  columns: number,
+): Cursor {
   return {
     row: Math.max(0, Math.min(cursor.row, rows - 1)),
     column: Math.max(0, Math.min(cursor.column, columns - 1)),

@@ -18,7 +18,7 @@ function typeLabel(type: DataType): string {
 }
 
 /** Returns column widths that fit the heading and a sample of the first and last rows. */
-export function fittingWidths({ fields, rows }: RowSet): number[] {
+export function autoColumnWidths({ fields, rows }: RowSet): number[] {
   const sample = [...rows.slice(0, SAMPLED_ROWS), ...rows.slice(-SAMPLED_ROWS)];
   return fields.map(({ name, data_type }, index) => {
     const chars = Math.max(

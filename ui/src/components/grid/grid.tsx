@@ -20,8 +20,8 @@ import { copy, notify } from "~/lib/notices";
 import { isNumberType } from "~/lib/sql-text";
 import { useDialog } from "../use-dialog";
 import { CellViewer } from "./cell-viewer";
-import { type Cursor, moved, within } from "./cursor";
-import { fittingWidths, GridHeader, type Sorting } from "./grid-header";
+import { type Cursor, clampCursor, moveCursor } from "./cursor";
+import { autoColumnWidths, GridHeader, type Sorting } from "./grid-header";
 import { useRowWindow } from "./row-window";
 import "./grid.css";
 
@@ -68,9 +68,9 @@ export function Grid({
   );
   const [wanted, setCursor] = useState<Cursor>({ row: 0, column: 0 });
   const [resized, setResized] = useState(new Map<string, number>());
-  const fitting = useMemo(() => fittingWidths(set), [set]);
+  const fitting = useMemo(() => autoColumnWidths(set), [set]);
   const { dialog, show, close } = useDialog();
-  const cursor = within(wanted, rows.length, fields.length);
+  const cursor = clampCursor(wanted, rows.length, fields.length);
   const cells = rows[cursor.row];
   const field = fields[cursor.column];
 
@@ -94,9 +94,9 @@ export function Grid({
   };
   const onKeyDown = (event: KeyboardEvent) => {
     if (event.target !== table.current || !cells || !field) return;
-    const next = moved(cursor, event, rowsPerPage);
+    const next = moveCursor(cursor, event, rowsPerPage);
     if (next) {
-      const { row, column } = within(next, rows.length, fields.length);
+      const { row, column } = clampCursor(next, rows.length, fields.length);
       setCursor({ row, column });
       table.current.rows[0]?.cells[column + 1]?.scrollIntoView({
         block: "nearest",

@@ -8,7 +8,7 @@ import { type RefObject, useLayoutEffect, useState } from "react";
 const ROW_PX = 32;
 /** Firefox limits elements to 17 million pixels. The lower value leaves room for zooming. */
 const HEIGHT_PX_MAX = 6_000_000;
-const SPARE_ROWS = 6;
+const OVERSCAN_ROWS = 6;
 
 /** The range of rows to render, and its position. */
 interface RowWindow {
@@ -46,11 +46,11 @@ export function useRowWindow(
   const height = Math.min(full, HEIGHT_PX_MAX);
   const scale = full > height ? (full - view) / (height - view) : 1;
   const top = Math.round(scrolled * scale);
-  const first = Math.max(0, Math.floor(top / ROW_PX) - SPARE_ROWS);
+  const first = Math.max(0, Math.floor(top / ROW_PX) - OVERSCAN_ROWS);
   return {
     first,
     height,
-    end: Math.min(rows, Math.ceil((top + view) / ROW_PX) + SPARE_ROWS),
+    end: Math.min(rows, Math.ceil((top + view) / ROW_PX) + OVERSCAN_ROWS),
     offset: scrolled + first * ROW_PX - top,
     rowsPerPage: Math.max(1, Math.floor(view / ROW_PX)),
     reveal(row) {

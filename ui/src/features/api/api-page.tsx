@@ -3,11 +3,11 @@ import type { ReactNode } from "react";
 import { Code } from "~/components/code";
 import { List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import {
-  ADDRESS,
   bodyType,
   curl,
+  OPENAPI_URL,
   type Route,
   readDescription,
   routesOf,
@@ -26,12 +26,12 @@ export function Page(): ReactNode {
         title="API"
         about="HTTP endpoints, from this server's OpenAPI description"
       >
-        <a href={ADDRESS} download>
+        <a href={OPENAPI_URL} download>
           openapi.json
         </a>
       </PageHeader>
       <div className="content api">
-        <Loaded query={query}>
+        <QueryContent query={query}>
           {(description) => (
             <>
               {[
@@ -73,7 +73,7 @@ export function Page(): ReactNode {
               </Section>
             </>
           )}
-        </Loaded>
+        </QueryContent>
       </div>
     </>
   );
@@ -106,9 +106,9 @@ function RouteDetails({
         empty="No responses."
         columns={{
           status: ([status]) => status,
-          answer: ([, answer]) => (
+          response: ([, response]) => (
             <span>
-              <code>{bodyType(answer)}</code> {plain(answer.description)}
+              <code>{bodyType(response)}</code> {plain(response.description)}
             </span>
           ),
         }}

@@ -34,12 +34,12 @@ export interface Route extends Operation {
   path: string;
 }
 
-export const ADDRESS = "/v1/openapi.json";
+export const OPENAPI_URL = "/v1/openapi.json";
 
 export async function readDescription(): Promise<Description> {
-  const response = await fetch(ADDRESS);
+  const response = await fetch(OPENAPI_URL);
   if (!response.ok)
-    throw new Error(`${ADDRESS} returned HTTP ${response.status}`);
+    throw new Error(`${OPENAPI_URL} returned HTTP ${response.status}`);
   return response.json();
 }
 

@@ -18,7 +18,7 @@ import {
   definition,
   NEW_COLUMN,
 } from "./column-fields";
-import { guessType, plainName } from "./import/guess";
+import { guessType, toSnakeCase } from "./import/guess";
 import type { ParsedFile } from "./import/read-file";
 import {
   changedOptions,
@@ -27,7 +27,7 @@ import {
   type Options,
 } from "./table-options";
 
-const KINDS: Record<string, string> = {
+const TABLE_TYPES: Record<string, string> = {
   USER: "Each user sees only their own rows.",
   SHARED: "One set of rows, shared by all users.",
   STREAM: "Short-lived events that expire automatically.",
@@ -43,7 +43,7 @@ interface TableForm extends Options {
 function firstForm(file?: ParsedFile): TableForm {
   const columns = file?.headers.map((header, index) => ({
     ...NEW_COLUMN,
-    name: plainName(header),
+    name: toSnakeCase(header),
     type: guessType(file, index),
   })) ?? [NEW_COLUMN];
   if (!columns.some(({ name }) => name === "id"))
@@ -56,7 +56,7 @@ function firstForm(file?: ParsedFile): TableForm {
   return {
     ...DEFAULT_OPTIONS,
     namespace: "default",
-    name: plainName(file?.name.split(".")[0] ?? ""),
+    name: toSnakeCase(file?.name.split(".")[0] ?? ""),
     kind: "USER",
     columns: columns.map((column, number) => ({
       ...column,
@@ -91,7 +91,7 @@ export function CreateTableDialog({
   onClose,
 }: Closable & { file?: ParsedFile; onCreated: () => void }): ReactNode {
   const [first] = useState(() => firstForm(file));
-  const { values, bind, set, forget } = useForm(
+  const { values, bind, set, discard } = useForm(
     `new-table/${file?.name ?? ""}`,
     first,
   );
@@ -103,7 +103,7 @@ export function CreateTableDialog({
     .map(({ name }) => name);
   const mayAddNamespace = useConnection().isAtLeast("dba");
   const done = () => {
-    forget();
+    discard();
     navigate(
       tablePath({
         namespace: values.namespace.trim(),
@@ -133,8 +133,8 @@ export function CreateTableDialog({
         </datalist>
         <SelectField
           label="Table type"
-          hint={KINDS[kind]}
-          options={Object.keys(KINDS)}
+          hint={TABLE_TYPES[kind]}
+          options={Object.keys(TABLE_TYPES)}
           {...bind("kind")}
         />
       </div>

@@ -3,7 +3,7 @@ import { type DragEvent, type ReactNode, useRef, useState } from "react";
 import { useLocation } from "wouter";
 import { Button } from "~/components/button";
 import { PageHeader } from "~/components/page";
-import { Empty, Loaded } from "~/components/states";
+import { Empty, QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import { tablePath, useCatalog } from "~/lib/catalog";
 import { useCommands } from "~/lib/commands";
@@ -40,7 +40,7 @@ export function Page(): ReactNode {
     { name: "Import a file", run: pick },
   ]);
 
-  const take = async ([chosen, ...more]: Iterable<File>) => {
+  const importFile = async ([chosen, ...more]: Iterable<File>) => {
     if (!chosen) return;
     if (more.length > 0) throw new Error("Import one file at a time.");
     if (table ? table.kind.endsWith("VIEW") : !mayCreate)
@@ -52,10 +52,11 @@ export function Page(): ReactNode {
     if (!event.dataTransfer.types.includes("Files")) return;
     event.preventDefault();
     setDragging(event.type === "dragover");
-    if (event.type === "drop") take(event.dataTransfer.files).catch(notify);
+    if (event.type === "drop")
+      importFile(event.dataTransfer.files).catch(notify);
   };
   return (
-    <Loaded query={catalog}>
+    <QueryContent query={catalog}>
       {(namespaces) => (
         <section
           className="split"
@@ -120,13 +121,13 @@ export function Page(): ReactNode {
             type="file"
             hidden
             onChange={({ target }) => {
-              take(target.files ?? []).catch(notify);
+              importFile(target.files ?? []).catch(notify);
               target.value = "";
             }}
           />
           {dialog}
         </section>
       )}
-    </Loaded>
+    </QueryContent>
   );
 }

@@ -32,9 +32,9 @@ export function Filters({
     (columns[0] as Column);
   const add = (event: SubmitEvent) => {
     event.preventDefault();
-    const made = attempt(() => condition(column, values));
-    if (made instanceof Error) return notify(made);
-    onChange([...new Set([...conditions, made])]);
+    const added = attempt(() => condition(column, values));
+    if (added instanceof Error) return notify(added);
+    onChange([...new Set([...conditions, added])]);
     set({ value: "" });
   };
   return (

@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { LinesField, SelectField } from "~/components/fields";
+import { MultilineField, SelectField } from "~/components/fields";
 import { type Closable, StatementDialog } from "~/components/statement-dialog";
 import { useForm } from "~/lib/drafts";
 import { canBeEmpty } from "~/lib/sql-text";
@@ -52,15 +52,15 @@ export function InsertDialog({
       action="Insert"
       sql={() => insert(target, columns, [row()])}
       onDone={() => {
-        texts.forget();
-        blanks.forget();
+        texts.discard();
+        blanks.discard();
       }}
       onClose={onClose}
     >
       <div className="side-by-side">
         {fields.map(({ column, name, meanings, blank, text }) => (
           <div key={name} className="insert-field">
-            <LinesField
+            <MultilineField
               label={name}
               hint={column.data_type}
               placeholder={

@@ -6,10 +6,10 @@ import { identifier, isTextType } from "~/lib/sql-text";
 import {
   type Column,
   type Order,
-  onBehalf,
   rowCondition,
   select,
   type Target,
+  withImpersonation,
 } from "./row-statements";
 
 export const PAGE_ROWS = 200;
@@ -37,7 +37,7 @@ export async function readPage(
 ): Promise<Page> {
   const { target, conditions, order, skipped } = query;
   const sql = (list?: string) =>
-    onBehalf(
+    withImpersonation(
       target,
       `${select(target, conditions, order, list)} LIMIT ${PAGE_ROWS + 1} OFFSET ${skipped}`,
     );
@@ -59,12 +59,15 @@ export async function readPage(
     identifier(column_name),
   );
   const fields = `${select(target, [], null, names.join(", "))} LIMIT 0`;
-  const answer = await client.query(
-    `${sql(previews(target))}; ${onBehalf(target, fields)}`,
+  const response = await client.query(
+    `${sql(previews(target))}; ${withImpersonation(target, fields)}`,
     [],
     { signal },
   );
-  return page({ ...rowSetOf(answer, 1), rows: rowSetOf(answer).rows }, true);
+  return page(
+    { ...rowSetOf(response, 1), rows: rowSetOf(response).rows },
+    true,
+  );
 }
 
 /** Returns the row with the whole value of one cell, or `undefined` if the page already has that value. */
@@ -95,7 +98,9 @@ async function readCell(
   const sql = key
     ? select(target, [key], null, name)
     : `${select(target, conditions, order, `${name} AS _whole, ${previews(target)}`)} LIMIT 1 OFFSET ${skipped + page.rows.indexOf(cells)}`;
-  const [row] = rowSetOf(await client.query(onBehalf(target, sql))).rows;
+  const [row] = rowSetOf(
+    await client.query(withImpersonation(target, sql)),
+  ).rows;
   if (!row || (!key && JSON.stringify(row.slice(1)) !== JSON.stringify(cells)))
     throw new Error("The row has changed. Refresh the page and try again.");
   return row[0];

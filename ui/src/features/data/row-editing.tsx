@@ -1,7 +1,7 @@
 // Inserts, edits and deletes rows in the grid. Rows are identified by key, so a refresh never moves an edit to another
 // row.
 import { type ReactNode, type SyntheticEvent, useState } from "react";
-import { CheckField, LinesField } from "~/components/fields";
+import { CheckField, MultilineField } from "~/components/fields";
 import type { Editing } from "~/components/grid/grid";
 import { StatementDialog } from "~/components/statement-dialog";
 import { useDialog } from "~/components/use-dialog";
@@ -157,7 +157,7 @@ function EditField({
 }): ReactNode {
   const { column_name, data_type } = edit.column;
   return (
-    <LinesField
+    <MultilineField
       label={column_name}
       compact={isInCell}
       autoFocus={isInCell}

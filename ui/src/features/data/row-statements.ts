@@ -43,7 +43,7 @@ export interface Order {
   direction: "ascending" | "descending";
 }
 
-export function onBehalf({ asUser }: Target, sql: string): string {
+export function withImpersonation({ asUser }: Target, sql: string): string {
   return asUser ? `EXECUTE AS USER ${quoted(asUser)} (${sql})` : sql;
 }
 
@@ -124,7 +124,7 @@ export function insert(
   const names = columns
     .map(({ column_name }) => identifier(column_name))
     .join(", ");
-  return onBehalf(
+  return withImpersonation(
     target,
     `INSERT INTO ${target.table.id} (${names})\nVALUES ${rows.map((values) => `(${values.join(", ")})`).join(",\n  ")}`,
   );
@@ -136,14 +136,14 @@ export function update(
   column: Column,
   text: string | null,
 ): string {
-  return onBehalf(
+  return withImpersonation(
     target,
     `UPDATE ${target.table.id}\nSET ${identifier(column.column_name)} = ${valueFor(column, text)}\nWHERE ${row}`,
   );
 }
 
 export function remove(target: Target, rows: string[]): string {
-  return onBehalf(
+  return withImpersonation(
     target,
     `DELETE FROM ${target.table.id}\nWHERE ${rows.join("\n   OR ")}`,
   );

@@ -16,7 +16,7 @@ import {
 import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { Grid } from "~/components/grid/grid";
-import { Empty, Loaded } from "~/components/states";
+import { Empty, QueryContent } from "~/components/states";
 import { useCommands } from "~/lib/commands";
 import { useConnection } from "~/lib/connection";
 import { useForm } from "~/lib/drafts";
@@ -25,7 +25,12 @@ import { useQueryTabs, useWatchLive } from "~/lib/open-queries";
 import { Filters } from "./filters";
 import { completeCell, PAGE_ROWS, readPage } from "./read-page";
 import { useRowEditing } from "./row-editing";
-import { type Order, onBehalf, select, type Target } from "./row-statements";
+import {
+  type Order,
+  select,
+  type Target,
+  withImpersonation,
+} from "./row-statements";
 
 const NO_ROWS = { fields: [], rows: [] };
 
@@ -55,7 +60,7 @@ export function Rows({ target }: { target: Target }): ReactNode {
   const { client } = useConnection();
   const cache = useQueryClient();
   const query = useQuery({
-    queryKey: ["page", onBehalf(target, sql), skipped, columns],
+    queryKey: ["page", withImpersonation(target, sql), skipped, columns],
     queryFn: ({ signal }) =>
       readPage(client, { target, conditions, order, skipped }, signal),
     placeholderData: keepPreviousData,
@@ -71,7 +76,8 @@ export function Rows({ target }: { target: Target }): ReactNode {
     {
       name: "Open in SQL Studio",
       icon: SquareTerminal,
-      run: () => open({ name: table.name, sql: onBehalf(target, sql) }),
+      run: () =>
+        open({ name: table.name, sql: withImpersonation(target, sql) }),
     },
     !asUser && {
       name: "Watch live",
@@ -122,7 +128,7 @@ export function Rows({ target }: { target: Target }): ReactNode {
           its whole value.
         </div>
       )}
-      <Loaded query={query}>
+      <QueryContent query={query}>
         {(page) =>
           page.rows.length > 0 ? (
             <Grid
@@ -151,10 +157,10 @@ export function Rows({ target }: { target: Target }): ReactNode {
             </Empty>
           )
         }
-      </Loaded>
+      </QueryContent>
       <footer className="bar">
-        <code className="cut page-sql" title={onBehalf(target, sql)}>
-          {onBehalf(target, sql)}
+        <code className="cut page-sql" title={withImpersonation(target, sql)}>
+          {withImpersonation(target, sql)}
         </code>
         <output>
           {page.rows.length > 0 &&

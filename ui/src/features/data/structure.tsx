@@ -10,7 +10,7 @@ import {
   required,
   StatementDialog,
 } from "~/components/statement-dialog";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import type { Table } from "~/lib/catalog";
 import { useConnection } from "~/lib/connection";
@@ -150,7 +150,7 @@ function ColumnDialog({
     fallback: column.default_value ?? "",
     isRequired: !column.nullable,
   };
-  const { values, set, forget } = useForm(
+  const { values, set, discard } = useForm(
     `column/${table.id}/${before?.name ?? ""}`,
     before ?? NEW_COLUMN,
   );
@@ -166,7 +166,7 @@ function ColumnDialog({
       title={before ? `Change ${before.name}` : "Add column"}
       action="Alter table"
       sql={sql}
-      onDone={forget}
+      onDone={discard}
       onClose={onClose}
     >
       <ColumnFields column={values} onChange={set} />
@@ -185,20 +185,20 @@ function OptionsDialog({ table, onClose }: Props): ReactNode {
       name ? String(value ?? "") : value,
     ),
   };
-  const { values, bind, forget } = useForm(`options/${table.id}`, before);
+  const { values, bind, discard } = useForm(`options/${table.id}`, before);
   return (
     <StatementDialog
       title={`Options for ${table.id}`}
       action="Alter table"
-      onDone={forget}
+      onDone={discard}
       onClose={onClose}
       sql={() =>
         `ALTER TABLE ${table.id} SET TBLPROPERTIES (${required(changedOptions(table.kind, values, before), "a change")})`
       }
     >
-      <Loaded query={stored}>
+      <QueryContent query={stored}>
         {() => <OptionFields kind={table.kind} bind={bind} />}
-      </Loaded>
+      </QueryContent>
     </StatementDialog>
   );
 }

@@ -18,7 +18,7 @@ export const DEFAULT_OPTIONS: Options = {
   ttl_seconds: "",
 };
 
-const OF_KIND: Record<string, (keyof Options)[]> = {
+const OPTIONS_BY_TABLE_TYPE: Record<string, (keyof Options)[]> = {
   USER: ["flush_policy"],
   SHARED: ["access_level", "write_level", "flush_policy"],
   STREAM: ["access_level", "ttl_seconds"],
@@ -54,7 +54,7 @@ export function changedOptions(
   options: Options,
   before: Options,
 ): string {
-  return (OF_KIND[kind] ?? [])
+  return (OPTIONS_BY_TABLE_TYPE[kind] ?? [])
     .filter((name) => options[name] !== before[name])
     .map(
       (name) =>
@@ -72,7 +72,7 @@ export function OptionFields({
 }): ReactNode {
   return (
     <div className="side-by-side">
-      {OF_KIND[kind]?.map((name) => {
+      {OPTIONS_BY_TABLE_TYPE[kind]?.map((name) => {
         const { options, ...texts } = FIELDS[name];
         return options ? (
           <SelectField

@@ -6,7 +6,7 @@ import { SearchField } from "~/components/fields";
 import { type Namespace, type Table, tablePath } from "~/lib/catalog";
 import { matches } from "~/lib/format";
 
-const KINDS = {
+const TABLE_TYPES = {
   USER: User,
   SHARED: Globe,
   STREAM: Zap,
@@ -51,7 +51,7 @@ export function TableTree({
               <summary>
                 {name} <small>{found.length}</small>
               </summary>
-              {Object.entries(KINDS).flatMap(([kind, Icon]) =>
+              {Object.entries(TABLE_TYPES).flatMap(([kind, Icon]) =>
                 found
                   .filter((table) => table.kind === kind)
                   .map((table) => (

@@ -3,7 +3,7 @@ import { type ReactNode, useState } from "react";
 import { Button } from "~/components/button";
 import { Switcher, TextField } from "~/components/fields";
 import { Badge, PageHeader } from "~/components/page";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import type { Table } from "~/lib/catalog";
 import { useConnection } from "~/lib/connection";
 import { useDraft } from "~/lib/drafts";
@@ -25,11 +25,11 @@ export function TableView({
   onImport: () => void;
   onImported: () => void;
 }): ReactNode {
-  const mayActAs =
+  const mayImpersonate =
     useConnection().isAtLeast("service") && table.kind !== "SYSTEM VIEW";
   const [view, setView] = useState("Rows");
   const [chosen, choose] = useDraft("view-as", "");
-  const asUser = mayActAs ? chosen : "";
+  const asUser = mayImpersonate ? chosen : "";
   const columns = useRows<Column>(`DESCRIBE ${table.id}`);
   return (
     <>
@@ -41,7 +41,7 @@ export function TableView({
           </>
         }
       >
-        {mayActAs && <ViewAs user={asUser} onChange={choose} />}
+        {mayImpersonate && <ViewAs user={asUser} onChange={choose} />}
         {!table.kind.endsWith("VIEW") && (
           <Button icon={Upload} onClick={onImport}>
             Import
@@ -63,7 +63,7 @@ export function TableView({
           <Button onClick={() => choose("")}>Back to my rows</Button>
         </div>
       )}
-      <Loaded query={columns}>
+      <QueryContent query={columns}>
         {(columns) => (
           <>
             {view === "Rows" ? (
@@ -80,7 +80,7 @@ export function TableView({
             )}
           </>
         )}
-      </Loaded>
+      </QueryContent>
     </>
   );
 }

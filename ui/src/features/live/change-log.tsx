@@ -1,5 +1,5 @@
 import { memo, type ReactNode } from "react";
-import { Scrolling } from "~/components/code";
+import { ScrollArea } from "~/components/code";
 import { Badge } from "~/components/page";
 import { type Cells, cellText } from "~/lib/cells";
 import { timeOfDay } from "~/lib/format";
@@ -33,7 +33,7 @@ const Entry = memo(({ change }: { change: Change }) => (
 
 export function ChangeLog({ log }: { log: Change[] }): ReactNode {
   return (
-    <Scrolling className="side changes" label="Changes">
+    <ScrollArea className="side changes" label="Changes">
       <h2>Recent changes</h2>
       {log.length === 0 ? (
         <p className="none">
@@ -46,6 +46,6 @@ export function ChangeLog({ log }: { log: Change[] }): ReactNode {
           ))}
         </ol>
       )}
-    </Scrolling>
+    </ScrollArea>
   );
 }

@@ -12,7 +12,7 @@ import { useLiveForm } from "~/lib/open-queries";
 import { parameterValues, type QueryText } from "~/lib/parameters";
 import { useStore } from "~/lib/store";
 import { ChangeLog } from "./change-log";
-import { Watch, type WatchState } from "./watch";
+import { QueryWatcher, type WatchState } from "./watch";
 import "./live.css";
 
 const STATUS: Record<WatchState["status"], [string, Tone]> = {
@@ -73,7 +73,7 @@ export function Page(): ReactNode {
 function View({ query }: { query: QueryText }): ReactNode {
   const { client } = useConnection();
   const [{ watch, first }] = useState(() => ({
-    watch: new Watch(client),
+    watch: new QueryWatcher(client),
     first: query,
   }));
   useEffect(
@@ -114,9 +114,9 @@ function View({ query }: { query: QueryText }): ReactNode {
           </Button>
         </div>
       </div>
-      {state.refusal && (
+      {state.pollingReason && (
         <p className="bar muted">
-          This query cannot run as a live query: {state.refusal}
+          This query cannot run as a live query: {state.pollingReason}
         </p>
       )}
       <ErrorBox error={state.error} />

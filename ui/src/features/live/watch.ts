@@ -29,11 +29,11 @@ export interface WatchState {
   /** The time from the commit of the latest insert or update to its arrival in the browser. */
   lagMs?: number;
   /** The server's reason for rejecting the subscription. It is set when the query is polled instead. */
-  refusal?: string;
+  pollingReason?: string;
   error?: Error;
 }
 
-const SHOWN_EVERY_MS = 100;
+const RENDER_INTERVAL_MS = 100;
 const POLL_EVERY_MS = 1_000;
 const FLASH_MS = 1_500;
 const LOG_MAX = 100;
@@ -43,7 +43,7 @@ const SEQ = { epochMs: Date.UTC(2025, 0), perMs: 4096 };
 const READS = /^[\s(]*(select|with|values|show)\b/i;
 
 /** Keeps a query's result up to date, through a subscription or by polling. */
-export class Watch {
+export class QueryWatcher {
   readonly shown = new Store<WatchState>({
     status: "loading",
     set: { fields: [], rows: [] },
@@ -69,7 +69,7 @@ export class Watch {
   /** Starts watching the query. Returns a function that stops watching. */
   start(text: string, params: unknown[]): () => void {
     this.#subscribe(text, params).catch((error: Error) =>
-      this.#tell({ status: "failed", error }),
+      this.#updateState({ status: "failed", error }),
     );
     return () => this.#abort.abort();
   }
@@ -88,14 +88,14 @@ export class Watch {
         "Live accepts a single SELECT. Run other statements in SQL Studio.",
       );
     const { signal } = this.#abort;
-    const askedAt = Date.now();
+    const requestedAt = Date.now();
     const { now = "" } =
       (await this.#client.queryOne<{ now: string }>("SELECT NOW() AS now", [], {
         signal,
       })) ?? {};
     // Assume no clock skew unless the server's time falls outside the round trip.
     this.#serverAheadMs =
-      Math.min(Date.parse(now) - askedAt, 0) +
+      Math.min(Date.parse(now) - requestedAt, 0) +
       Math.max(Date.parse(now) - Date.now(), 0);
     this.#newestSeq = (Date.parse(now) - SEQ.epochMs) * SEQ.perMs;
     const query = this.#client.live(sql, params, { signal });
@@ -114,13 +114,13 @@ export class Watch {
       }
       if (edits.length > 0 || status === "live") this.#fields = query.schema;
       this.#edit(edits);
-      this.#tell({ status, error });
+      this.#updateState({ status, error });
     });
   }
 
   #edit(edits: readonly LiveEdit<Row>[]): void {
     const cellsOf = (row: Row) => this.#fields.map(({ name }) => row[name]);
-    const [gone, come]: [Cells[], Cells[]] = [[], []];
+    const [removed, inserted]: [Cells[], Cells[]] = [[], []];
     let newest = 0;
     for (const edit of edits) {
       if (edit.kind === "reset") {
@@ -133,14 +133,14 @@ export class Watch {
         edit.kind === "insert" ? 0 : 1,
         ...added,
       );
-      if (old && added[0]) this.#note("update", added[0], old);
-      else if (old) gone.push(old);
-      else come.push(...added);
+      if (old && added[0]) this.#recordChange("update", added[0], old);
+      else if (old) removed.push(old);
+      else inserted.push(...added);
 
       if (edit.kind !== "remove" && this.#state.status === "live")
         newest = Math.max(newest, Number(edit.row._seq));
     }
-    this.#pair(gone, come);
+    this.#recordDiff(removed, inserted);
     if (newest > this.#newestSeq) {
       this.#newestSeq = newest;
       this.#state.lagMs = Math.max(
@@ -154,7 +154,11 @@ export class Watch {
   }
 
   /** Polls a query that cannot be subscribed to, such as a join, an aggregate or a view. */
-  async #poll(sql: string, params: unknown[], refusal: string): Promise<void> {
+  async #poll(
+    sql: string,
+    params: unknown[],
+    pollingReason: string,
+  ): Promise<void> {
     const { signal } = this.#abort;
     while (!signal.aborted) {
       try {
@@ -163,11 +167,11 @@ export class Watch {
         );
         this.#fields = fields;
         this.#replace(rows);
-        this.#tell({ status: "polling", refusal });
+        this.#updateState({ status: "polling", pollingReason });
       } catch (error) {
         if (!(error as KalamError).retryable)
-          return this.#tell({ status: "failed", error: error as Error });
-        this.#tell({ status: "offline" });
+          return this.#updateState({ status: "failed", error: error as Error });
+        this.#updateState({ status: "offline" });
       }
       await new Promise((resolve) => setTimeout(resolve, POLL_EVERY_MS));
     }
@@ -180,29 +184,29 @@ export class Watch {
       (cells) =>
         (before.size > 0 && before.get(JSON.stringify(cells))?.pop()) || cells,
     );
-    this.#pair(
+    this.#recordDiff(
       [...before.values()].flat(),
       rows.filter((cells, index) => cells === this.#rows[index]),
     );
   }
 
   /** Records removed and added rows. A removed row and an added row with the same key are recorded as one update. */
-  #pair(gone: Cells[], come: Cells[]): void {
+  #recordDiff(removed: Cells[], inserted: Cells[]): void {
     const key = this.#fields.filter(({ flags }) => flags?.includes("pk"));
     const keyOf = (cells: Cells) =>
       key.length > 0
         ? JSON.stringify(key.map(({ index }) => cells[index]))
         : cells;
-    const unpaired = Map.groupBy(gone, keyOf);
-    for (const cells of come) {
+    const unpaired = Map.groupBy(removed, keyOf);
+    for (const cells of inserted) {
       const old = unpaired.get(keyOf(cells))?.shift();
-      this.#note(old ? "update" : "insert", cells, old);
+      this.#recordChange(old ? "update" : "insert", cells, old);
     }
     for (const cells of [...unpaired.values()].flat())
-      this.#note("delete", cells);
+      this.#recordChange("delete", cells);
   }
 
-  #note(kind: Change["kind"], cells: Cells, old?: Cells): void {
+  #recordChange(kind: Change["kind"], cells: Cells, old?: Cells): void {
     if (this.#state.status === "loading") return;
     this.#state.changes += 1;
     const change = {
@@ -217,8 +221,8 @@ export class Watch {
     this.#log.push(change);
   }
 
-  #tell(news: Partial<WatchState>): void {
-    Object.assign(this.#state, news);
+  #updateState(changes: Partial<WatchState>): void {
+    Object.assign(this.#state, changes);
     this.#timer ??= window.setTimeout(() => {
       this.#timer = undefined;
       this.#log = this.#log.slice(-LOG_MAX);
@@ -227,6 +231,6 @@ export class Watch {
         set: { fields: this.#fields, rows: [...this.#rows] },
         log: this.#log.toReversed(),
       });
-    }, SHOWN_EVERY_MS);
+    }, RENDER_INTERVAL_MS);
   }
 }

@@ -4,10 +4,10 @@ import { ExportButtons } from "~/components/export-buttons";
 import { CheckField, SearchField, Switcher } from "~/components/fields";
 import { Grid } from "~/components/grid/grid";
 import { PageHeader } from "~/components/page";
-import { Empty, Loaded } from "~/components/states";
+import { Empty, QueryContent } from "~/components/states";
 import { useForm } from "~/lib/drafts";
 import { plural } from "~/lib/format";
-import { searching, useRowSet } from "~/lib/queries";
+import { searchCondition, useRowSet } from "~/lib/queries";
 
 const LINES_MAX = 1_000;
 
@@ -39,7 +39,7 @@ export function Page(): ReactNode {
   });
   const { table, columns, problems, about } = LOGS[log];
   const lines = useRowSet(
-    `SELECT timestamp, ${columns} FROM system.${table} WHERE ${searching(columns)} AND ${onlyProblems ? problems : "TRUE"} ORDER BY timestamp DESC LIMIT ${LINES_MAX}`,
+    `SELECT timestamp, ${columns} FROM system.${table} WHERE ${searchCondition(columns)} AND ${onlyProblems ? problems : "TRUE"} ORDER BY timestamp DESC LIMIT ${LINES_MAX}`,
     { params: [search], everyMs: 5_000 },
   );
   return (
@@ -55,7 +55,7 @@ export function Page(): ReactNode {
         <SearchField label="Search the log" {...bind("search")} />
         <CheckField label="Only problems" {...bind("onlyProblems")} />
       </div>
-      <Loaded query={lines}>
+      <QueryContent query={lines}>
         {(set) =>
           set.rows.length === 0 ? (
             <Empty icon={ScrollText} title="No log entries">
@@ -74,7 +74,7 @@ export function Page(): ReactNode {
             </>
           )
         }
-      </Loaded>
+      </QueryContent>
     </>
   );
 }

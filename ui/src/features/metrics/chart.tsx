@@ -79,21 +79,21 @@ export function Chart({
   const isDark = useStore(theme) === "dark";
   useEffect(() => {
     const element = frame.current as HTMLElement;
-    const made = new Plot(
+    const chart = new Plot(
       { ...optionsOf(metric, isDark), width: element.clientWidth },
       [],
       element,
     );
     const observer = new ResizeObserver(() =>
       requestAnimationFrame(() =>
-        made.setSize({ width: element.clientWidth, height: HEIGHT_PX }),
+        chart.setSize({ width: element.clientWidth, height: HEIGHT_PX }),
       ),
     );
     observer.observe(element);
-    setPlot(made);
+    setPlot(chart);
     return () => {
       observer.disconnect();
-      made.destroy();
+      chart.destroy();
     };
   }, [metric, isDark]);
   const lines = Object.values(metric.lines).map((column) =>

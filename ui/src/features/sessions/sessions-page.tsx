@@ -4,12 +4,12 @@ import { SearchField } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page";
 import { StatementDialog } from "~/components/statement-dialog";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import { useConnection } from "~/lib/connection";
 import { useDraft } from "~/lib/drafts";
-import { count, moment } from "~/lib/format";
-import { searching, useRows } from "~/lib/queries";
+import { count, formatDateTime } from "~/lib/format";
+import { searchCondition, useRows } from "~/lib/queries";
 import { quoted } from "~/lib/sql-text";
 
 type LiveQuery = Record<
@@ -38,11 +38,11 @@ export function Page(): ReactNode {
   const [search, setSearch] = useDraft("search/sessions", "");
   const options = { params: [search], everyMs: 2_000 };
   const queries = useRows<LiveQuery>(
-    `SELECT * FROM system.live WHERE ${searching("user_id, query")} ORDER BY created_at DESC, live_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT * FROM system.live WHERE ${searchCondition("user_id, query")} ORDER BY created_at DESC, live_id LIMIT ${LIST_ROWS_MAX + 1}`,
     options,
   );
   const sessions = useRows<Session>(
-    `SELECT * FROM system.sessions WHERE ${searching("user_id, client_addr")} ORDER BY opened_at DESC, session_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT * FROM system.sessions WHERE ${searchCondition("user_id, client_addr")} ORDER BY opened_at DESC, session_id LIMIT ${LIST_ROWS_MAX + 1}`,
     options,
   );
   const { dialog, show, close } = useDialog();
@@ -81,10 +81,10 @@ export function Page(): ReactNode {
       </PageHeader>
       <div className="content">
         <Section title="Live queries">
-          <Loaded query={queries}>
+          <QueryContent query={queries}>
             {(items) => (
               <List
-                isSearched
+                isSearchable
                 label="Live queries"
                 items={items}
                 keyOf={(one) => one.live_id}
@@ -104,13 +104,13 @@ export function Page(): ReactNode {
                 }}
               />
             )}
-          </Loaded>
+          </QueryContent>
         </Section>
         <Section title="Sessions">
-          <Loaded query={sessions}>
+          <QueryContent query={sessions}>
             {(items) => (
               <List
-                isSearched
+                isSearchable
                 label="Sessions"
                 items={items}
                 keyOf={(one) => one.session_id}
@@ -125,12 +125,12 @@ export function Page(): ReactNode {
                     </Badge>
                   ),
                   address: (one) => <code>{one.client_addr}</code>,
-                  opened: (one) => moment(one.opened_at),
-                  "last seen": (one) => moment(one.last_seen_at),
+                  opened: (one) => formatDateTime(one.opened_at),
+                  "last seen": (one) => formatDateTime(one.last_seen_at),
                 }}
               />
             )}
-          </Loaded>
+          </QueryContent>
         </Section>
       </div>
       {dialog}

@@ -2,7 +2,7 @@ import type { ReactNode } from "react";
 import { CheckField, SearchField } from "~/components/fields";
 import { List } from "~/components/list";
 import { Badge, PageHeader, Section } from "~/components/page";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import { useForm } from "~/lib/drafts";
 import { matches } from "~/lib/format";
 import { useRows } from "~/lib/queries";
@@ -34,7 +34,7 @@ export function Page(): ReactNode {
         <SearchField label="Search settings" {...bind("search")} />
       </PageHeader>
       <div className="content settings">
-        <Loaded query={settings}>
+        <QueryContent query={settings}>
           {() =>
             [
               ...(found.length > 0
@@ -67,7 +67,7 @@ export function Page(): ReactNode {
               </Section>
             ))
           }
-        </Loaded>
+        </QueryContent>
       </div>
     </>
   );

@@ -3,10 +3,10 @@ import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
 import { Badge, Section, type Tone } from "~/components/page";
-import { Loaded } from "~/components/states";
-import { moment } from "~/lib/format";
+import { QueryContent } from "~/components/states";
+import { formatDateTime } from "~/lib/format";
 import { notify } from "~/lib/notices";
-import { useChange, useRows } from "~/lib/queries";
+import { useRows, useSqlMutation } from "~/lib/queries";
 import { quoted } from "~/lib/sql-text";
 
 type Job = Record<
@@ -42,7 +42,7 @@ export function JobButton({
   subject: string;
   sql: string;
 }): ReactNode {
-  const { mutate, isPending } = useChange();
+  const { mutate, isPending } = useSqlMutation();
   const onError = (error: Error) =>
     notify(
       (error as KalamError).code === "STATEMENT_TIMEOUT"
@@ -69,7 +69,7 @@ export function Jobs(): ReactNode {
   );
   return (
     <Section title="Recent jobs">
-      <Loaded query={jobs}>
+      <QueryContent query={jobs}>
         {(items) => (
           <List
             label="Jobs"
@@ -92,7 +92,7 @@ export function Jobs(): ReactNode {
                 />
               ),
               result: (job) => job.error_message ?? job.message,
-              created: (job) => moment(job.created_at),
+              created: (job) => formatDateTime(job.created_at),
             }}
             actions={(job) =>
               !job.finished_at && (
@@ -105,7 +105,7 @@ export function Jobs(): ReactNode {
             }
           />
         )}
-      </Loaded>
+      </QueryContent>
     </Section>
   );
 }

@@ -4,7 +4,7 @@ import { Button } from "~/components/button";
 import { SearchField } from "~/components/fields";
 import { List } from "~/components/list";
 import { PageHeader, Section } from "~/components/page";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import { tablePath } from "~/lib/catalog";
 import { useDraft } from "~/lib/drafts";
 import { bytes, count, matches, plural } from "~/lib/format";
@@ -60,10 +60,10 @@ export function Page(): ReactNode {
             />
           }
         >
-          <Loaded query={sizes}>
+          <QueryContent query={sizes}>
             {(tables) => (
               <List
-                isSearched
+                isSearchable
                 label="Tables"
                 items={tables.filter((table) => matches(search, nameOf(table)))}
                 keyOf={nameOf}
@@ -96,7 +96,7 @@ export function Page(): ReactNode {
                 }
               />
             )}
-          </Loaded>
+          </QueryContent>
         </Section>
         <Storages />
         <Jobs />

@@ -2,8 +2,8 @@ import type { ReactNode } from "react";
 import { Button } from "~/components/button";
 import { List } from "~/components/list";
 import { Badge, Section, type Tone } from "~/components/page";
-import { ErrorBox, Loaded } from "~/components/states";
-import { useChange, useRows } from "~/lib/queries";
+import { ErrorBox, QueryContent } from "~/components/states";
+import { useRows, useSqlMutation } from "~/lib/queries";
 import { identifier } from "~/lib/sql-text";
 
 type Storage = Record<"storage_id" | "storage_type" | "base_directory", string>;
@@ -13,10 +13,10 @@ const TONES: Record<string, Tone> = { healthy: "good", warning: "warning" };
 
 export function Storages(): ReactNode {
   const storages = useRows<Storage>("SHOW STORAGES");
-  const check = useChange();
+  const check = useSqlMutation();
   return (
     <Section title="Storages">
-      <Loaded query={storages}>
+      <QueryContent query={storages}>
         {(items) => (
           <List
             label="Storages"
@@ -41,7 +41,7 @@ export function Storages(): ReactNode {
             )}
           />
         )}
-      </Loaded>
+      </QueryContent>
       <ErrorBox error={check.error} />
       {check.data
         ?.rows<Finding>()

@@ -4,7 +4,7 @@ import { Code } from "~/components/code";
 import { Dialog } from "~/components/dialog";
 import type { Closable } from "~/components/statement-dialog";
 import { plural } from "~/lib/format";
-import type { Destructive } from "./destructive";
+import type { DestructiveStatement } from "./destructive";
 
 /**
  * Asks the user to confirm destructive statements. It has no submit button, because that button would get the focus and
@@ -14,7 +14,10 @@ export function ConfirmDialog({
   statements,
   onConfirm,
   onClose,
-}: Closable & { statements: Destructive[]; onConfirm: () => void }): ReactNode {
+}: Closable & {
+  statements: DestructiveStatement[];
+  onConfirm: () => void;
+}): ReactNode {
   const groups = Map.groupBy(statements, ({ warning }) => warning);
   return (
     <Dialog

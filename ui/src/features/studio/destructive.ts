@@ -3,7 +3,7 @@
 import type { KalamClient } from "kalam-link";
 import { QUOTED_TEXT } from "~/lib/parameters";
 
-export interface Destructive {
+export interface DestructiveStatement {
   sql: string;
   /** The statement's effect, as shown in the confirmation dialog. */
   warning: string;
@@ -15,7 +15,7 @@ const VERBS =
 export async function destructiveStatements(
   script: string,
   client: KalamClient,
-): Promise<Destructive[]> {
+): Promise<DestructiveStatement[]> {
   return (await client.splitStatements(script)).flatMap(({ from, to }) => {
     const sql = script.slice(from, to);
     const warning = warningFor(tokensOf(sql));

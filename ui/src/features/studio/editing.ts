@@ -26,9 +26,9 @@ export async function currentStatement(
 }
 
 export async function format(view: EditorView): Promise<void> {
-  const { formatted } = await import("./formatter");
+  const { formatSql } = await import("./formatter");
   const { sql, from } = selectionOrAll(view);
-  const insert = attempt(() => formatted(sql));
+  const insert = attempt(() => formatSql(sql));
   if (insert instanceof Error)
     throw new Error(
       "The SQL could not be formatted. Check for an unclosed quote or parenthesis.",
@@ -38,7 +38,10 @@ export async function format(view: EditorView): Promise<void> {
 
 const marks = new Compartment();
 
-export function markMistake(view: EditorView, range: Range | undefined): void {
+export function underlineError(
+  view: EditorView,
+  range: Range | undefined,
+): void {
   const shown = range
     ? EditorView.decorations.of(
         Decoration.set(

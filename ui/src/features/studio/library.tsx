@@ -8,11 +8,11 @@ import {
   required,
   StatementDialog,
 } from "~/components/statement-dialog";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import { shortcutText, useCommands } from "~/lib/commands";
 import { useDraft } from "~/lib/drafts";
-import { matches, moment } from "~/lib/format";
+import { formatDateTime, matches } from "~/lib/format";
 import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
 import {
   parameterText,
@@ -77,7 +77,7 @@ export function Library(): ReactNode {
         onChange={setList}
       />
       <SearchField label="Search queries" value={search} onChange={setSearch} />
-      <Loaded query={lists[list]}>
+      <QueryContent query={lists[list]}>
         {(entries) =>
           entries.length === 0 ? (
             <p className="none">
@@ -100,7 +100,9 @@ export function Library(): ReactNode {
                         }
                       >
                         <span className="cut">
-                          {isSaved ? entry.name : moment(entry.saved_at)}
+                          {isSaved
+                            ? entry.name
+                            : formatDateTime(entry.saved_at)}
                         </span>
                         <code className="cut muted">
                           {entry.query.slice(0, PREVIEW_CHARS)}
@@ -133,7 +135,7 @@ export function Library(): ReactNode {
             </>
           )
         }
-      </Loaded>
+      </QueryContent>
       {dialog}
     </section>
   );

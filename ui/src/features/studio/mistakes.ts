@@ -12,7 +12,7 @@ export interface Excerpt {
 }
 
 /** The text range of an error, and the line and column where it starts. */
-export interface Mistake extends Range {
+export interface ErrorLocation extends Range {
   line: number;
   column: number;
 }
@@ -53,12 +53,12 @@ function rangeIn(
     : { from: statement.from + at, to: statement.from + at + name.length };
 }
 
-export function locate(
+export function locateError(
   document: string,
   sent: Excerpt,
   statements: Range[],
   message: string,
-): Mistake | undefined {
+): ErrorLocation | undefined {
   const range = rangeIn(sent.sql, statements, message);
   if (!range) return undefined;
   const from = Math.max(0, sent.from + range.from);

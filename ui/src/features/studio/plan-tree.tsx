@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { Scrolling } from "~/components/code";
+import { ScrollArea } from "~/components/code";
 import type { RowSet } from "~/lib/cells";
 import { duration } from "~/lib/format";
 
@@ -49,7 +49,7 @@ function parse(plan: string): { roots: Step[]; totalMs: number } {
 
 export function PlanTree({ set }: { set: RowSet }): ReactNode {
   return (
-    <Scrolling className="plan" label="Plan">
+    <ScrollArea className="plan" label="Plan">
       {set.rows.map(([title, plan]) => {
         const { roots, totalMs } = parse(String(plan));
         return (
@@ -59,7 +59,7 @@ export function PlanTree({ set }: { set: RowSet }): ReactNode {
           </div>
         );
       })}
-    </Scrolling>
+    </ScrollArea>
   );
 }
 

@@ -12,7 +12,7 @@ import { duration, plural } from "~/lib/format";
 import { useQueryTabs } from "~/lib/open-queries";
 import example from "./example.sql?raw";
 import { isPlan, PlanTree } from "./plan-tree";
-import type { Ended, Run } from "./run";
+import type { FinishedRun, Run } from "./run";
 
 export function Results({
   run,
@@ -34,7 +34,7 @@ export function Results({
   return (
     <>
       <ErrorBox error={run.error}>{errorAction}</ErrorBox>
-      <Answers run={run} name={name} />
+      <ResultPanel run={run} name={name} />
     </>
   );
 }
@@ -68,14 +68,14 @@ function Welcome(): ReactNode {
   );
 }
 
-function Answers({
+function ResultPanel({
   run: { results, tookMs },
   name,
 }: {
-  run: Ended;
+  run: FinishedRun;
   name: string;
 }): ReactNode {
-  const [chosen, choose] = useState<Ended["results"][number]>();
+  const [chosen, choose] = useState<FinishedRun["results"][number]>();
   const result = results.find((one) => one === chosen) ?? results.at(-1);
   if (!result) return null;
   const names = results.map((_, index) => `Result ${index + 1}`);

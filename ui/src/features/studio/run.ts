@@ -11,31 +11,36 @@ import { useConnection } from "~/lib/connection";
 import { notify } from "~/lib/notices";
 import type { QueryTab } from "~/lib/open-queries";
 import { parameterValues } from "~/lib/parameters";
-import { type Excerpt, locate, type Mistake, POSITION } from "./mistakes";
+import {
+  type ErrorLocation,
+  type Excerpt,
+  locateError,
+  POSITION,
+} from "./mistakes";
 
 export interface Result extends RowSet {
   message?: string;
 }
 
 /** A run that succeeded or failed. */
-export interface Ended {
+export interface FinishedRun {
   kind: "ended";
   /** The editor's text when the run started. */
   document: string;
   results: Result[];
   tookMs?: number;
   error?: Error;
-  mistake?: Mistake;
+  errorLocation?: ErrorLocation;
 }
 
 export type Run =
   | { kind: "running"; abort: AbortController }
   | { kind: "cancelled" }
-  | Ended;
+  | FinishedRun;
 
 /** Scripts that match `SECRET` are not saved to the history. Nor is a script so long that it would evict the rest. */
 const SECRET = /\b(password|credentials)\b/i;
-const REMEMBERED_CHARS_MAX = 100_000;
+const HISTORY_CHARS_MAX = 100_000;
 
 async function execute(
   client: KalamClient,
@@ -45,13 +50,13 @@ async function execute(
   signal: AbortSignal,
 ): Promise<Run> {
   try {
-    const answer = await client.query(sent.sql, params, { signal });
+    const response = await client.query(sent.sql, params, { signal });
     return {
       kind: "ended",
       document,
-      tookMs: answer.took,
-      results: answer.results.map(({ message }, index) => ({
-        ...rowSetOf(answer, index),
+      tookMs: response.took,
+      results: response.results.map(({ message }, index) => ({
+        ...rowSetOf(response, index),
         message,
       })),
     };
@@ -59,7 +64,7 @@ async function execute(
     if (signal.aborted) return { kind: "cancelled" };
     if (!(error instanceof KalamError && error.status))
       return { kind: "ended", document, results: [], error: error as Error };
-    const mistake = locate(
+    const errorLocation = locateError(
       document,
       sent,
       await client.splitStatements(sent.sql),
@@ -70,7 +75,7 @@ async function execute(
       kind: "ended",
       document,
       error,
-      mistake,
+      errorLocation,
       results: error.results.map(({ schema = [], rows = [], message }) => ({
         fields: schema,
         rows,
@@ -85,7 +90,7 @@ function cancelRun(cache: QueryClient, tab: string): void {
   if (run?.kind === "running") run.abort.abort();
 }
 
-export function forgetRun(cache: QueryClient, tab: string): void {
+export function discardRun(cache: QueryClient, tab: string): void {
   cancelRun(cache, tab);
   cache.resetQueries({ queryKey: ["run", tab] });
 }
@@ -117,7 +122,7 @@ export function useRun(tab: QueryTab): {
       queryKey,
       await execute(client, tab.sql, sent, params, abort.signal),
     );
-    if (!SECRET.test(sent.sql) && sent.sql.length <= REMEMBERED_CHARS_MAX)
+    if (!SECRET.test(sent.sql) && sent.sql.length <= HISTORY_CHARS_MAX)
       await client
         .query("SAVE QUERY TO HISTORY AS $1 PARAMETERS $2", [
           sent.sql,

@@ -6,7 +6,7 @@ import { useCommands } from "~/lib/commands";
 import { useDraft } from "~/lib/drafts";
 import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
 import { Library } from "./library";
-import { forgetRun } from "./run";
+import { discardRun } from "./run";
 import { Workbench } from "./workbench";
 import "./studio.css";
 
@@ -18,7 +18,7 @@ export function Page(): ReactNode {
   const cache = useQueryClient();
   const closeTab = (tab: QueryTab) => {
     if (tab.sql.trim()) setClosed([tab, ...closed].slice(0, CLOSED_TABS_KEPT));
-    forgetRun(cache, tab.id);
+    discardRun(cache, tab.id);
     close(tab.id);
   };
   const step = (by: number) =>

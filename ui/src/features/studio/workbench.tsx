@@ -20,8 +20,8 @@ import { destructiveStatements } from "./destructive";
 import {
   currentStatement,
   format,
-  markMistake,
   selectionOrAll,
+  underlineError,
 } from "./editing";
 import { SaveDialog } from "./library";
 import type { Excerpt } from "./mistakes";
@@ -43,9 +43,14 @@ export function Workbench({
   const { dialog, show, close } = useDialog();
   const editor = () => view.current as EditorView;
   const statement = () => currentStatement(editor(), client);
-  const mistake =
-    run?.kind === "ended" && run.document === tab.sql ? run.mistake : undefined;
-  useEffect(() => markMistake(view.current as EditorView, mistake), [mistake]);
+  const errorLocation =
+    run?.kind === "ended" && run.document === tab.sql
+      ? run.errorLocation
+      : undefined;
+  useEffect(
+    () => underlineError(view.current as EditorView, errorLocation),
+    [errorLocation],
+  );
 
   const confirmAndStart = async (excerpt: Excerpt) => {
     const statements = await destructiveStatements(excerpt.sql, client);
@@ -143,17 +148,17 @@ export function Workbench({
         run={run}
         name={tab.name}
         errorAction={
-          mistake && (
+          errorLocation && (
             <Button
               onClick={() => {
                 editor().dispatch({
-                  selection: { anchor: mistake.from },
+                  selection: { anchor: errorLocation.from },
                   scrollIntoView: true,
                 });
                 editor().focus();
               }}
             >
-              Go to line {mistake.line}, column {mistake.column}
+              Go to line {errorLocation.line}, column {errorLocation.column}
             </Button>
           )
         }

@@ -10,7 +10,7 @@ import { ROLES, type Role, useConnection } from "~/lib/connection";
 import { useForm } from "~/lib/drafts";
 import { quoted } from "~/lib/sql-text";
 
-const RIGHTS: Record<Role, string> = {
+const ROLE_DESCRIPTIONS: Record<Role, string> = {
   user: "Reads and writes their own rows.",
   service: "Also uses shared tables, creates tables and impersonates users.",
   dba: "Also manages tables, accounts and storage.",
@@ -24,7 +24,7 @@ function RoleField(props: {
   return (
     <SelectField
       label="Role"
-      hint={RIGHTS[props.value]}
+      hint={ROLE_DESCRIPTIONS[props.value]}
       options={ROLES.filter(useConnection().isAtLeast)}
       {...props}
     />
@@ -51,7 +51,7 @@ export function CreateUserDialog({ onClose }: Closable): ReactNode {
   const {
     values: { name, role, email },
     bind,
-    forget,
+    discard,
   } = useForm("new-user", { name: "", role: "user" as Role, email: "" });
   const [password, setPassword] = useState("");
   const sql = () =>
@@ -62,7 +62,7 @@ export function CreateUserDialog({ onClose }: Closable): ReactNode {
       action="Create user"
       sql={sql}
       params={[password]}
-      onDone={forget}
+      onDone={discard}
       onClose={onClose}
     >
       <TextField label="Name" {...bind("name")} />

@@ -5,13 +5,13 @@ import { SearchField } from "~/components/fields";
 import { LIST_ROWS_MAX, List } from "~/components/list";
 import { Badge, PageHeader } from "~/components/page";
 import { StatementDialog } from "~/components/statement-dialog";
-import { Loaded } from "~/components/states";
+import { QueryContent } from "~/components/states";
 import { useDialog } from "~/components/use-dialog";
 import { useCommands } from "~/lib/commands";
 import { type Role, useConnection } from "~/lib/connection";
 import { useDraft } from "~/lib/drafts";
-import { moment } from "~/lib/format";
-import { searching, useRows } from "~/lib/queries";
+import { formatDateTime } from "~/lib/format";
+import { searchCondition, useRows } from "~/lib/queries";
 import { quoted } from "~/lib/sql-text";
 import { CreateUserDialog, PasswordDialog, RoleDialog } from "./user-dialogs";
 
@@ -29,7 +29,7 @@ export function Page(): ReactNode {
   const { isAtLeast } = useConnection();
   const [search, setSearch] = useDraft("search/users", "");
   const accounts = useRows<Account>(
-    `SELECT * FROM system.users WHERE ${searching("user_id, email, role")} ORDER BY user_id LIMIT ${LIST_ROWS_MAX + 1}`,
+    `SELECT * FROM system.users WHERE ${searchCondition("user_id, email, role")} ORDER BY user_id LIMIT ${LIST_ROWS_MAX + 1}`,
     { params: [search] },
   );
   const { dialog, show, close } = useDialog();
@@ -98,10 +98,10 @@ export function Page(): ReactNode {
       </PageHeader>
       <div className="content">
         <div className="card">
-          <Loaded query={accounts}>
+          <QueryContent query={accounts}>
             {(items) => (
               <List
-                isSearched
+                isSearchable
                 label="Accounts"
                 items={items}
                 keyOf={(account) => account.user_id}
@@ -116,7 +116,7 @@ export function Page(): ReactNode {
                   ),
                   email: (account) => account.email ?? "–",
                   authentication: (account) => account.auth_type,
-                  "last seen": (account) => moment(account.last_seen),
+                  "last seen": (account) => formatDateTime(account.last_seen),
                   state: ({ deleted_at, locked_until }) =>
                     deleted_at ? (
                       <Badge tone="bad">dropped</Badge>
@@ -128,7 +128,7 @@ export function Page(): ReactNode {
                 }}
               />
             )}
-          </Loaded>
+          </QueryContent>
         </div>
       </div>
       {dialog}

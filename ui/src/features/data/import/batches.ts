@@ -1,11 +1,11 @@
 import { cellText } from "~/lib/cells";
-import { unguarded } from "~/lib/formulas";
+import { unescapeFormula } from "~/lib/formulas";
 import { canBeEmpty, isNumberType } from "~/lib/sql-text";
 import { type Column, insert, type Target, valueFor } from "../row-statements";
 import type { ParsedFile } from "./read-file";
 
-export const UNDECIDED = "(choose)";
-export const LEFT_OUT = "(skip)";
+export const UNMAPPED = "(choose)";
+export const SKIPPED = "(skip)";
 
 const BATCH_CHARS = 200_000;
 
@@ -65,9 +65,9 @@ export function batchesOf(
   file: ParsedFile,
   { mapping, removesApostrophes }: Choices,
 ): Batch[] {
-  if (mapping.includes(UNDECIDED))
+  if (mapping.includes(UNMAPPED))
     throw new Error(
-      `Choose a target column for “${file.headers[mapping.indexOf(UNDECIDED)]}”.`,
+      `Choose a target column for “${file.headers[mapping.indexOf(UNMAPPED)]}”.`,
     );
   const sources = mapping.flatMap((name, index) =>
     target.columns
@@ -85,7 +85,7 @@ export function batchesOf(
           return cellValue(
             file,
             column,
-            text && removesApostrophes ? unguarded(text) : text,
+            text && removesApostrophes ? unescapeFormula(text) : text,
           );
         }),
       );

@@ -30,7 +30,7 @@ export function guessType(
 }
 
 /** Converts a header to snake case: `First Name` and `firstName` both become `first_name`. */
-export function plainName(header: string): string {
+export function toSnakeCase(header: string): string {
   return header
     .normalize("NFD")
     .replace(/\p{M}/gu, "")

@@ -9,17 +9,17 @@ import { ErrorBox } from "~/components/states";
 import { attempt } from "~/lib/attempt";
 import { useConnection } from "~/lib/connection";
 import { count, plural } from "~/lib/format";
-import { unguarded } from "~/lib/formulas";
+import { unescapeFormula } from "~/lib/formulas";
 import { notify } from "~/lib/notices";
 import type { Target } from "../row-statements";
 import {
   type Batch,
   batchesOf,
   type Choices,
-  LEFT_OUT,
-  UNDECIDED,
+  SKIPPED,
+  UNMAPPED,
 } from "./batches";
-import { plainName } from "./guess";
+import { toSnakeCase } from "./guess";
 import type { ParsedFile } from "./read-file";
 
 const PREVIEW_CHARS = 400;
@@ -52,7 +52,7 @@ export function ImportDialog({
     () =>
       Boolean(file.separator) &&
       file.rows.some((cells) =>
-        cells.some((text) => text && unguarded(text) !== text),
+        cells.some((text) => text && unescapeFormula(text) !== text),
       ),
   );
   const [choices, choose] = useState<Choices>(() => ({
@@ -60,8 +60,8 @@ export function ImportDialog({
     mapping: file.headers.map((header) =>
       names.includes(header)
         ? header
-        : (names.find((name) => plainName(name) === plainName(header)) ??
-          UNDECIDED),
+        : (names.find((name) => toSnakeCase(name) === toSnakeCase(header)) ??
+          UNMAPPED),
     ),
   }));
   const batches = useMemo(
@@ -121,8 +121,8 @@ export function ImportDialog({
               key={place}
               label={header || `Column ${place + 1}`}
               hint={file.rows[0]?.[place]?.slice(0, 28)}
-              options={[UNDECIDED, LEFT_OUT, ...names]}
-              value={choices.mapping[place] ?? UNDECIDED}
+              options={[UNMAPPED, SKIPPED, ...names]}
+              value={choices.mapping[place] ?? UNMAPPED}
               onChange={(name) =>
                 choose({
                   ...choices,
