@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { Fixture, PASSWORD } from "./support/world";
+import { Fixture, PASSWORD } from "./support/fixture";
 
 const fixture = new Fixture(CHAT);
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { Fixture } from "./support/world";
+import { Fixture } from "./support/fixture";
 
 const fixture = new Fixture(CHAT);
 

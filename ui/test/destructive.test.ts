@@ -1,7 +1,7 @@
 import { createClient } from "kalam-link";
 import { expect, test } from "vitest";
 import { destructiveStatements } from "../src/features/studio/destructive";
-import { Fixture } from "./support/world";
+import { Fixture } from "./support/fixture";
 
 const fixture = new Fixture(
   "CREATE TABLE notes (id INT PRIMARY KEY, body TEXT); INSERT INTO notes VALUES (1, 'a'), (2, 'b')",

@@ -1,7 +1,7 @@
 import { setTimeout } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { Fixture } from "./support/world";
+import { Fixture } from "./support/fixture";
 
 const fixture = new Fixture(CHAT);
 

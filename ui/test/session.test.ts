@@ -1,8 +1,8 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { KeyboardDriver } from "./support/visitor";
-import { Fixture } from "./support/world";
+import { Fixture } from "./support/fixture";
+import { KeyboardDriver } from "./support/keyboard-driver";
 
 const fixture = new Fixture("", { KALAMDB_JWT_ACCESS_SECONDS: "6" });
 

@@ -2,7 +2,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { CHAT } from "./support/chat";
-import { Fixture } from "./support/world";
+import { Fixture } from "./support/fixture";
 
 const fixture = new Fixture(CHAT, {
   KALAMDB_LIMITS_STATEMENT_TIMEOUT_MS: "600000",

@@ -1,6 +1,6 @@
 // Values that are easy to lose or misread: empty strings, large values and times.
 import { expect, test } from "vitest";
-import { Fixture } from "./support/world";
+import { Fixture } from "./support/fixture";
 
 const STARTED = Date.now();
 const fixture = new Fixture("", {

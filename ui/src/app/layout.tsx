@@ -9,11 +9,11 @@ import { session, useConnection } from "~/lib/connection";
 import { notice, notify } from "~/lib/notices";
 import { useStore } from "~/lib/store";
 import { toggleTheme } from "~/lib/theme";
-import { ErrorBoundary } from "./boundary";
+import { ErrorBoundary } from "./error-boundary";
 import { type Screen, useScreens } from "./screens";
 
 const Palette = lazy(async () => ({
-  default: (await import("./palette")).Palette,
+  default: (await import("./command-palette")).Palette,
 }));
 
 export function Layout({ isOffline }: { isOffline: boolean }): ReactNode {

@@ -3,7 +3,7 @@ import type { SchemaElement } from "hyparquet";
 import { parquetWriteBuffer } from "hyparquet-writer";
 import type { DataType, Field } from "kalam-link";
 import { cellText, type RowSet } from "./cells";
-import { escapeFormula } from "./formulas";
+import { escapeFormula } from "./formula-escaping";
 
 export type ExportFormat = "CSV" | "JSON" | "Parquet";
 

@@ -18,7 +18,7 @@ import {
   definition,
   NEW_COLUMN,
 } from "./column-fields";
-import { guessType, toSnakeCase } from "./import/guess";
+import { guessType, toSnakeCase } from "./import/infer-schema";
 import type { ParsedFile } from "./import/read-file";
 import {
   changedOptions,

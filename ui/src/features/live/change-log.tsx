@@ -3,7 +3,7 @@ import { ScrollArea } from "~/components/code";
 import { Badge } from "~/components/page";
 import { type Cells, cellText } from "~/lib/cells";
 import { timeOfDay } from "~/lib/format";
-import type { Change } from "./watch";
+import type { Change } from "./query-watcher";
 
 const TONES = { insert: "good", update: "warning", delete: "bad" } as const;
 const VALUE_CHARS_MAX = 60;

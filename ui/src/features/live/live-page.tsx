@@ -12,7 +12,7 @@ import { useLiveForm } from "~/lib/open-queries";
 import { parameterValues, type QueryText } from "~/lib/parameters";
 import { useStore } from "~/lib/store";
 import { ChangeLog } from "./change-log";
-import { QueryWatcher, type WatchState } from "./watch";
+import { QueryWatcher, type WatchState } from "./query-watcher";
 import "./live.css";
 
 const STATUS: Record<WatchState["status"], [string, Tone]> = {

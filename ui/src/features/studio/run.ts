@@ -16,7 +16,7 @@ import {
   type Excerpt,
   locateError,
   POSITION,
-} from "./mistakes";
+} from "./error-location";
 
 export interface Result extends RowSet {
   message?: string;

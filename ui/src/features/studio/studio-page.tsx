@@ -5,7 +5,7 @@ import { Button } from "~/components/button";
 import { useCommands } from "~/lib/commands";
 import { useDraft } from "~/lib/drafts";
 import { type QueryTab, useQueryTabs } from "~/lib/open-queries";
-import { Library } from "./library";
+import { Library } from "./query-library";
 import { discardRun } from "./run";
 import { Workbench } from "./workbench";
 import "./studio.css";

@@ -22,9 +22,9 @@ import {
   format,
   selectionOrAll,
   underlineError,
-} from "./editing";
-import { SaveDialog } from "./library";
-import type { Excerpt } from "./mistakes";
+} from "./editor-actions";
+import type { Excerpt } from "./error-location";
+import { SaveDialog } from "./query-library";
 import { Results } from "./results";
 import { useRun } from "./run";
 

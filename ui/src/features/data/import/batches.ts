@@ -1,5 +1,5 @@
 import { cellText } from "~/lib/cells";
-import { unescapeFormula } from "~/lib/formulas";
+import { unescapeFormula } from "~/lib/formula-escaping";
 import { canBeEmpty, isNumberType } from "~/lib/sql-text";
 import { type Column, insert, type Target, valueFor } from "../row-statements";
 import type { ParsedFile } from "./read-file";

@@ -9,7 +9,7 @@ import { ErrorBox } from "~/components/states";
 import { attempt } from "~/lib/attempt";
 import { useConnection } from "~/lib/connection";
 import { count, plural } from "~/lib/format";
-import { unescapeFormula } from "~/lib/formulas";
+import { unescapeFormula } from "~/lib/formula-escaping";
 import { notify } from "~/lib/notices";
 import type { Target } from "../row-statements";
 import {
@@ -19,7 +19,7 @@ import {
   SKIPPED,
   UNMAPPED,
 } from "./batches";
-import { toSnakeCase } from "./guess";
+import { toSnakeCase } from "./infer-schema";
 import type { ParsedFile } from "./read-file";
 
 const PREVIEW_CHARS = 400;

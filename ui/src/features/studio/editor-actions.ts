@@ -3,7 +3,7 @@ import { Compartment, StateEffect } from "@codemirror/state";
 import { Decoration, EditorView } from "@codemirror/view";
 import type { KalamClient } from "kalam-link";
 import { attempt } from "~/lib/attempt";
-import type { Excerpt, Range } from "./mistakes";
+import type { Excerpt, Range } from "./error-location";
 
 export function selectionOrAll({ state }: EditorView): Excerpt {
   const { from, to, empty } = state.selection.main;

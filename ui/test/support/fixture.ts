@@ -4,7 +4,7 @@ import type { Browser } from "playwright-core";
 import { afterAll, beforeAll } from "vitest";
 import { launch } from "../../../link-ts/test/support/pages";
 import { TestServer } from "../../../link-ts/test/support/server";
-import { KeyboardDriver } from "./visitor";
+import { KeyboardDriver } from "./keyboard-driver";
 
 export const PASSWORD = "Secret-123456";
 
