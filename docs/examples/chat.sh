@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# A chat: every user has private conversations and messages, and typing events that vanish.
-# KALAMDB_ROOT_PASSWORD must be set. Prints the answer of each statement on one line.
+# A chat: each user has private conversations and messages, and typing events that expire.
+# KALAMDB_ROOT_PASSWORD must be set. Prints each statement's response on one line.
 set -euo pipefail
 . "$(dirname "$0")/client.sh"
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Collaborative documents: one shared table that everybody reads, and who is present right now.
-# KALAMDB_ROOT_PASSWORD must be set. Prints the answer of each statement on one line.
+# Collaborative documents: a shared table that all users can read, and presence tracking.
+# KALAMDB_ROOT_PASSWORD must be set. Prints each statement's response on one line.
 set -euo pipefail
 . "$(dirname "$0")/client.sh"
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Sensors: a stream of readings that expires, and metrics that stay.
-# KALAMDB_ROOT_PASSWORD must be set. Prints the answer of each statement on one line.
+# Sensors: a stream of readings that expire, and metrics that are stored permanently.
+# KALAMDB_ROOT_PASSWORD must be set. Prints each statement's response on one line.
 set -euo pipefail
 . "$(dirname "$0")/client.sh"
 

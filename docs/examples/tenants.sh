@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# Software as a service: each tenant is a user, the same statements give each its own rows.
-# Give tenants role `user`. Role `service` is for your own backend: it can impersonate every user and bypasses row-level security.
-# KALAMDB_ROOT_PASSWORD must be set. Prints the answer of each statement on one line.
+# Multi-tenant SaaS: each tenant is a user, so the same statements return only that tenant's rows.
+# Give tenants the `user` role. Reserve the `service` role for your own backend,
+# because it can impersonate every user and bypasses row-level security.
+# KALAMDB_ROOT_PASSWORD must be set. Prints each statement's response on one line.
 set -euo pipefail
 . "$(dirname "$0")/client.sh"
 

@@ -1,5 +1,6 @@
 // @ts-check
-// Answers "@assistant <word>" with what the room has said about it: node assistant.mjs [address of the server]
+// Replies to "@assistant <word>" by quoting the first message in the room that mentions the word.
+// Usage: node assistant.mjs [server URL]
 import { setTimeout as sleep } from "node:timers/promises";
 import { Auth, createClient } from "kalam-link";
 
@@ -15,7 +16,8 @@ const client = createClient({
 });
 
 /**
- * A language model would be asked here. A service passes all policies, so it is this query that keeps to the room.
+ * Generates the reply. A real assistant would call a language model here.
+ * The `service` role bypasses row-level security, so this query must restrict itself to the question's room.
  * @param {Message} question
  * @param {AbortSignal} signal
  */
@@ -36,7 +38,8 @@ async function* think({ id, room, body }, signal) {
 }
 
 /**
- * A question may come twice. Then its answer is there already: complete, or broken off and written again.
+ * Handles a question idempotently, because it may be redelivered. If a reply already exists, a complete reply is kept
+ * and an interrupted one is rewritten.
  * @param {import("kalam-link").TopicEvent<Message>} event
  */
 async function answer({ row: question, signal }) {

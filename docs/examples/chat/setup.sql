@@ -1,7 +1,7 @@
--- What the chat needs. Run it once, as root: kalam -u root -f setup.sql
+-- Sets up the chat example. Run it once, as root: kalam -u root -f setup.sql
 CREATE NAMESPACE IF NOT EXISTS chat_app;
 
--- Tables. Who may read a row follows from its primary key, so each key has the room.
+-- Tables. Read policies depend only on the primary key, so every key includes the room.
 
 CREATE TABLE IF NOT EXISTS chat_app.rooms (
   id TEXT PRIMARY KEY,
@@ -17,7 +17,7 @@ CREATE TABLE IF NOT EXISTS chat_app.members (
 ) WITH (TYPE='SHARED');
 CREATE INDEX IF NOT EXISTS members_by_name ON chat_app.members (name);
 
--- It names the room, which the guest cannot see yet.
+-- An invitation includes the room's name, because the guest cannot read the room yet.
 CREATE TABLE IF NOT EXISTS chat_app.invitations (
   room TEXT,
   guest TEXT,
@@ -27,7 +27,7 @@ CREATE TABLE IF NOT EXISTS chat_app.invitations (
 ) WITH (TYPE='SHARED');
 CREATE INDEX IF NOT EXISTS invitations_by_guest ON chat_app.invitations (guest);
 
--- `answers` and `is_writing` are the assistant's. A question has one answer, however often the assistant hears it.
+-- The assistant sets `answers` and `is_writing`. A question gets one reply, even if it is redelivered.
 CREATE TABLE IF NOT EXISTS chat_app.messages (
   room TEXT,
   id BIGINT DEFAULT SNOWFLAKE_ID(),
@@ -40,26 +40,26 @@ CREATE TABLE IF NOT EXISTS chat_app.messages (
 ) WITH (TYPE='SHARED');
 CREATE UNIQUE INDEX IF NOT EXISTS one_answer ON chat_app.messages (room, answers);
 
--- Who is in which room, as long as their page is connected.
+-- Presence: a user has a row here while their browser is connected to the room.
 CREATE TABLE IF NOT EXISTS chat_app.online (
   room TEXT,
   name TEXT DEFAULT CURRENT_USER(),
   PRIMARY KEY (room, name)
 ) WITH (TYPE='STREAM', TTL_SECONDS=600, ACCESS_LEVEL='PUBLIC', ON_DISCONNECT='DELETE');
 
--- Who types is known for four seconds, and then forgotten.
+-- Typing indicators, which expire after four seconds.
 CREATE TABLE IF NOT EXISTS chat_app.typing (
   room TEXT,
   author TEXT DEFAULT CURRENT_USER(),
   PRIMARY KEY (room, author)
 ) WITH (TYPE='STREAM', TTL_SECONDS=4, ACCESS_LEVEL='PUBLIC');
 
--- Whether the assistant runs. It says nothing of any room, and needs no policies.
+-- Shows whether the assistant is running. The table holds no room data, so it needs no policies.
 CREATE TABLE IF NOT EXISTS chat_app.agents (
   name TEXT NOT NULL DEFAULT CURRENT_USER()
 ) WITH (TYPE='STREAM', TTL_SECONDS=600, ACCESS_LEVEL='PUBLIC', WRITE_LEVEL='SERVICE', ON_DISCONNECT='DELETE');
 
--- Policies. Users can do what they allow, and nothing else.
+-- Row-level security. Users can do only what these policies allow.
 
 CREATE POLICY IF NOT EXISTS members_read ON chat_app.rooms FOR SELECT
   USING (id IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER()));
@@ -99,7 +99,7 @@ CREATE POLICY IF NOT EXISTS members_read ON chat_app.online FOR SELECT
   USING (room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER()));
 CREATE POLICY IF NOT EXISTS members_write ON chat_app.online FOR INSERT
   WITH CHECK (name = CURRENT_USER() AND room IN (SELECT room FROM chat_app.members WHERE name = CURRENT_USER()));
--- Only what can be read can be deleted, and who has left a room still has a row in it to take away.
+-- Users can delete only rows that they can read, and a user who has left a room must still delete their own row.
 CREATE POLICY IF NOT EXISTS own_read ON chat_app.online FOR SELECT
   USING (name = CURRENT_USER());
 CREATE POLICY IF NOT EXISTS own_delete ON chat_app.online FOR DELETE
@@ -112,7 +112,7 @@ CREATE POLICY IF NOT EXISTS members_write ON chat_app.typing FOR INSERT
 CREATE POLICY IF NOT EXISTS own_delete ON chat_app.typing FOR DELETE
   USING (author = CURRENT_USER());
 
--- What the assistant hears, from all rooms.
+-- The topic that the assistant consumes. It covers all rooms.
 CREATE TOPIC IF NOT EXISTS chat_app.questions RETENTION_HOURS 24;
 ALTER TOPIC chat_app.questions ADD SOURCE chat_app.messages ON INSERT WHERE body LIKE '@assistant %' AND answers IS NULL;
 

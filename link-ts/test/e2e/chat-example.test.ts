@@ -314,7 +314,7 @@ test("a private room: two share it, and a stranger's browser receives nothing of
   await fill(anna, "User name", "ben");
   await anna.waitForSelector(".invited:has-text('ben')");
   await ben.waitForSelector(
-    ".invitations:has-text('anna invites you to # surprise-party')",
+    ".invitations:has-text('anna invited you to # surprise-party')",
   );
   expect(await toBen.all()).not.toContain("boathouse");
   await screenshot(ben, "chat-invitation");
@@ -354,7 +354,9 @@ test("a private room: two share it, and a stranger's browser receives nothing of
   await shows(anna, 4);
 
   expect(await readAll()).toEqual(PRIVATE.map(() => 0));
-  await cleo.waitForSelector(".nowhere:has-text('You are in no room yet')");
+  await cleo.waitForSelector(
+    ".nowhere:has-text('You have not joined any rooms yet')",
+  );
   expect(
     await cleo
       .locator("nav li, .bubble, .people, .online, .invitations article")

@@ -1,6 +1,6 @@
 import { useState } from "react";
 
-/** Runs what a button does, and knows whether that is under way and why it has failed. */
+/** Runs a button's async action, and tracks its pending state and its error. */
 export function useAction() {
   const [isBusy, setIsBusy] = useState(false);
   const [failure, setFailure] = useState<string>();

@@ -1,6 +1,6 @@
 const HUES = 360;
 
-/** A colour that belongs to a name. */
+/** Derives a stable color from a name. */
 function hueOf(name: string): number {
   let hue = 0;
   for (const character of name)

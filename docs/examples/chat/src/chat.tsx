@@ -23,7 +23,7 @@ const STATUS = {
 export function Chat(props: { user: string; onSignOut: () => void }) {
   const { user } = props;
   const client = useKalam();
-  // No filter: the server gives each user their rooms, and others as soon as they join or leave.
+  // No WHERE clause is needed: row-level security returns the user's rooms, and the list updates as they join or leave.
   const { rows: rooms, status } = useLiveQuery<Rooms>(
     "SELECT * FROM chat_app.rooms ORDER BY name",
   );
@@ -81,7 +81,7 @@ export function Chat(props: { user: string; onSignOut: () => void }) {
         </Fragment>
       ) : (
         <main className="nowhere" hidden={status === "loading"}>
-          <h3>You are in no room yet</h3>
+          <h3>You have not joined any rooms yet</h3>
           <p>Rooms are private. Create one, or wait for an invitation.</p>
         </main>
       )}

@@ -2,7 +2,7 @@ import { useKalam } from "kalam-link/react";
 import { type FormEvent, useRef, useState } from "react";
 import type { Rooms } from "./schema";
 
-// Half the time to live of a row of `typing`.
+// Half the TTL of the `typing` table.
 const TELL_EVERY_MS = 2_000;
 
 export function Composer(props: {
@@ -20,7 +20,7 @@ export function Composer(props: {
     const now = performance.now();
     if (text === "" || now - toldAt.current < TELL_EVERY_MS) return;
     toldAt.current = now;
-    // It is no loss if nobody hears of it.
+    // Typing indicators are best effort, so errors are ignored.
     client.insert("chat_app.typing", typing).catch(() => {});
   };
 

@@ -3,7 +3,7 @@ import { useAction } from "./action";
 import { accept, decline } from "./membership";
 import type { Invitations as Invitation } from "./schema";
 
-/** Rooms that the user may join. */
+/** Lists the user's pending invitations. */
 export function Invitations(props: { onJoined: (room: string) => void }) {
   const client = useKalam();
   const { rows } = useLiveQuery<Invitation>(
@@ -19,7 +19,7 @@ export function Invitations(props: { onJoined: (room: string) => void }) {
       {rows.map(({ room, room_name, host }) => (
         <article key={room}>
           <p>
-            {host} invites you to <strong># {room_name}</strong>
+            {host} invited you to <strong># {room_name}</strong>
           </p>
           <button
             type="button"

@@ -6,7 +6,7 @@ import type { Messages as Message } from "./schema";
 
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
 
-/** One message. `isFirst` of those that its author has written in a row. */
+/** Renders a message. `isFirst` marks the first of several consecutive messages by the same author. */
 export const Line = memo(function Line(props: {
   message: Message;
   isOwn: boolean;

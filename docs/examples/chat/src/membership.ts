@@ -1,4 +1,4 @@
-// How people get into rooms and out of them. The policies of setup.sql allow these steps, and no others.
+// Creating, joining and leaving rooms. The policies in setup.sql allow only these operations.
 import type { KalamClient } from "kalam-link";
 import type { Rooms } from "./schema";
 
@@ -6,7 +6,7 @@ const JOIN = "INSERT INTO chat_app.members (room) VALUES ($1)";
 const FORGET_INVITATION =
   "DELETE FROM chat_app.invitations WHERE room = $1 AND guest = CURRENT_USER()";
 
-/** Returns its id. */
+/** Creates a room and returns its id. */
 export async function createRoom(client: KalamClient, name: string) {
   const id = crypto.randomUUID();
   await client.transaction([
@@ -34,7 +34,7 @@ export function decline(client: KalamClient, room: string) {
   return client.query(FORGET_INVITATION, [room]);
 }
 
-/** An owner gives the room up, and needs an invitation to come back like anybody else. */
+/** Leaves a room. An owner also gives up ownership, and then needs an invitation to rejoin. */
 export function leave(client: KalamClient, room: string) {
   return client.transaction([
     ["UPDATE chat_app.rooms SET owner = NULL WHERE id = $1", [room]],

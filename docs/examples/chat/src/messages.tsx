@@ -19,7 +19,7 @@ export function Messages(props: {
       pageSize: 200,
     });
   const unsent = props.outbox.unsent.filter(({ room }) => room === props.room);
-  // It scrolls from its end, so older rows move nothing, and a reader at the end stays there.
+  // The list is anchored at the bottom, so loading older rows does not shift it, and it stays on the latest message.
   const history = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
     if (unsent.length > 0) history.current?.scrollTo({ top: 0 });
@@ -37,9 +37,7 @@ export function Messages(props: {
         aria-busy={status === "loading" || isLoadingMore}
       >
         {hasMore && <li className="hint">Loading older messages</li>}
-        {isEmpty && (
-          <li className="hint">Nobody has said anything here yet.</li>
-        )}
+        {isEmpty && <li className="hint">No messages yet.</li>}
         {rows.toReversed().map((message, index, all) => (
           <Line
             key={String(message.id)}

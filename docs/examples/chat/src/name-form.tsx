@@ -1,7 +1,7 @@
 import { type FormEvent, useState } from "react";
 import { useAction } from "./action";
 
-/** Asks for the name of a room or a person. */
+/** A form that asks for a room name or a user name. */
 export function NameForm(props: {
   label: string;
   button: string;

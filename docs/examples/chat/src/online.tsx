@@ -2,7 +2,7 @@ import { useKalam, useLiveQuery } from "kalam-link/react";
 import { useEffect } from "react";
 import type { Agents, Online as Visitor } from "./schema";
 
-/** Who is in the room. The server deletes the row of a page that is closed or loses its connection. */
+/** Shows who is online in the room. The server deletes a user's row when their tab closes or disconnects. */
 export function Online({ room }: { room: string }) {
   const client = useKalam();
   useEffect(() => {
@@ -11,7 +11,7 @@ export function Online({ room }: { room: string }) {
       { room },
       {
         onError: (error) => {
-          // The user has left the room, which is about to go from the page.
+          // The user has left the room, so this component is about to unmount.
           if (error.code !== "PERMISSION_DENIED") throw error;
         },
       },

@@ -2,9 +2,9 @@ import { KalamError } from "kalam-link";
 import { useKalam } from "kalam-link/react";
 import { useCallback, useEffect, useState } from "react";
 
-/** A message that the server has not confirmed. */
+/** A message that the server has not acknowledged yet. */
 export interface Unsent {
-  /** Sent along: a write that is repeated with the same id happens once. */
+  /** The idempotency key. A write that is retried with the same id is applied only once. */
   id: string;
   room: string;
   body: string;
@@ -16,17 +16,17 @@ export interface Outbox {
   send: (room: string, body: string) => void;
 }
 
-// The server may be busy while the connection holds: then nothing else says when to try again.
+// Retry on a timer too, because a busy server can reject a write without a reconnect to trigger the retry.
 const RETRY_AFTER_MS = 2_000;
 
-/** Messages on their way: one after another, so that they are stored in the order in which they were written. */
+/** Queues outgoing messages and sends them one at a time, so that they are stored in order. */
 export function useOutbox(): Outbox {
   const client = useKalam();
   const [unsent, setUnsent] = useState<readonly Unsent[]>([]);
   const [tries, setTries] = useState(0);
   const next = unsent.find(({ failure }) => failure === undefined);
 
-  // biome-ignore lint/correctness/useExhaustiveDependencies: another try is a reason to send.
+  // biome-ignore lint/correctness/useExhaustiveDependencies: each retry must run the effect again.
   useEffect(() => {
     if (!next) return;
     const { id, room, body } = next;

@@ -5,7 +5,7 @@ import { invite, leave } from "./membership";
 import { NameForm } from "./name-form";
 import type { Invitations, Members, Rooms } from "./schema";
 
-/** Who belongs to the room and who is invited, with the ways in and out. */
+/** Lists the room's members and invited users, with controls to invite and to leave. */
 export function People({ room }: { room: Rooms }) {
   const client = useKalam();
   const { rows: members } = useLiveQuery<Members>(
@@ -19,7 +19,7 @@ export function People({ room }: { room: Rooms }) {
   const { run, isBusy, failure } = useAction();
   const inviteGuest = async (guest: string) => {
     if (members.some(({ name }) => name === guest))
-      throw new Error(`${guest} is a member already`);
+      throw new Error(`${guest} is already a member`);
     await invite(client, room, guest);
   };
   return (

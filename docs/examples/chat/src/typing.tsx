@@ -1,7 +1,7 @@
 import { useLiveQuery } from "kalam-link/react";
 import type { Typing as Typist } from "./schema";
 
-/** Who types in the room. Rows of the STREAM table vanish by themselves when their time is over. */
+/** Shows who is typing in the room. Rows in the STREAM table expire automatically. */
 export function Typing({ room, user }: { room: string; user: string }) {
   const { rows } = useLiveQuery<Typist>(
     "SELECT * FROM chat_app.typing WHERE room = $1",
