@@ -1,4 +1,4 @@
-# The image of KalamDB: docs/getting-started/install.md says how to run it.
+# Builds the KalamDB image. See docs/getting-started/install.md for how to run it.
 
 FROM docker.io/library/rust:1.95.0-slim-bookworm AS ui
 RUN apt-get update && apt-get install -y --no-install-recommends make
@@ -17,7 +17,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target packaging/build.sh /programs
 
-# For Linux without a container: docker build --target programs --output FOLDER .
+# To export the Linux binaries without an image: docker build --target programs --output DIRECTORY .
 FROM scratch AS programs
 COPY --from=build /programs /
 
@@ -30,7 +30,7 @@ COPY --from=system /system /
 COPY --from=programs /kalamdb-server /kalam /kalam-bench /usr/bin/
 COPY --from=programs /LICENSE /THIRD-PARTY-LICENSES.gz /usr/share/doc/kalamdb/
 LABEL org.opencontainers.image.title="KalamDB" org.opencontainers.image.licenses="Apache-2.0"
-# The home is where the shell finds the server.
+# The shell discovers the server through the home directory.
 ENV PATH=/usr/bin:/bin \
     HOME=/data \
     KALAMDB_DATA_DIR=/data \

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Installs kalamdb-server, kalam and (on Linux) kalam-bench for this user, after comparing their checksum.
+# Installs kalamdb-server, kalam and (on Linux) kalam-bench for the current user, after verifying the checksum.
 #
-#   KALAMDB_VERSION        such as 0.1.0; default: the newest
+#   KALAMDB_VERSION        the version to install, such as 0.1.0; default: the latest
 #   KALAMDB_INSTALL_DIR    default: ~/.local/bin
 #   KALAMDB_RELEASES_URL   a mirror of the release page
 set -eu
@@ -21,21 +21,21 @@ platform() {
     case $(uname -s) in
     Linux) system=linux ;;
     Darwin) system=macos ;;
-    *) fail "there is no build for the system $(uname -s): $OTHER_WAYS" ;;
+    *) fail "no prebuilt binaries for the operating system $(uname -s): $OTHER_WAYS" ;;
     esac
     case $(uname -m) in
     x86_64 | amd64) processor=x86_64 ;;
     aarch64 | arm64) processor=arm64 ;;
-    *) fail "there is no build for the processor $(uname -m), only for x86-64 and arm64" ;;
+    *) fail "no prebuilt binaries for the architecture $(uname -m); only x86-64 and arm64 are supported" ;;
     esac
-    # Under Rosetta, uname names the processor that is emulated.
+    # Under Rosetta, uname reports the emulated architecture.
     if [ $system = macos ] && [ "$(sysctl -n hw.optional.arm64 2>/dev/null)" = 1 ]; then
         processor=arm64
     fi
     echo "$system-$processor"
 }
 
-# Fetches a file of the release into the current folder.
+# Downloads a release file into the current directory.
 download() {
     case ${KALAMDB_VERSION:-latest} in
     latest) url=${RELEASES%/}/latest/download/$1 ;;
@@ -46,31 +46,31 @@ download() {
     elif has wget; then
         wget -q -O "$1" "$url"
     else
-        fail "curl or wget is needed"
+        fail "curl or wget is required"
     fi || fail "cannot download $url"
 }
 
 check_sum() {
     expected=$(awk -v name="$1" '{ sub(/\r$/, "") } $2 == name || $2 == "*" name { print $1 }' SHA256SUMS)
-    [ -n "$expected" ] || fail "SHA256SUMS has no checksum of $1; nothing was installed"
+    [ -n "$expected" ] || fail "SHA256SUMS has no checksum for $1; nothing was installed"
     if has sha256sum; then
         found=$(sha256sum "$1")
     elif has shasum; then
         found=$(shasum -a 256 "$1")
     else
-        fail "sha256sum or shasum is needed"
+        fail "sha256sum or shasum is required"
     fi
     [ "${found%% *}" = "$expected" ] || fail "the checksum of $1 is ${found%% *}, not $expected; nothing was installed"
 }
 
 main() {
-    [ $# -eq 0 ] || fail "there are no arguments: set KALAMDB_VERSION or KALAMDB_INSTALL_DIR"
+    [ $# -eq 0 ] || fail "this script takes no arguments: set KALAMDB_VERSION or KALAMDB_INSTALL_DIR"
     archive=kalamdb-$(platform).tar.gz
     folder=${KALAMDB_INSTALL_DIR:-$HOME/.local/bin}
     { mkdir -p "$folder" && [ -w "$folder" ]; } || fail "cannot write to $folder: set KALAMDB_INSTALL_DIR"
     folder=$(CDPATH='' cd "$folder" && pwd)
 
-    # Inside the folder, so that a rename replaces each program at once, even one that runs.
+    # Unpack inside the install directory, so that a rename replaces each binary atomically, even while it is running.
     unpacked=$(mktemp -d "$folder/.kalamdb.XXXXXX")
     trap 'cd / && rm -rf "$unpacked"' EXIT
     trap 'exit 130' HUP INT TERM
@@ -93,9 +93,9 @@ main() {
     printf 'KalamDB %s is in %s. Start kalamdb-server, then kalam in another terminal.\n' "${version##* }" "$folder"
     case :$PATH: in
     *:"$folder":*) ;;
-    *) printf '%s\n' "That folder is not on your PATH: export PATH=\"$folder:\$PATH\"" ;;
+    *) printf '%s\n' "That directory is not on your PATH: export PATH=\"$folder:\$PATH\"" ;;
     esac
 }
 
-# Last, so that a download of this script that breaks off does nothing.
+# This call comes last, so that a truncated download of this script does nothing.
 main "$@"

@@ -1,9 +1,9 @@
 #!/bin/sh
-# Makes all of the image but KalamDB, from Debian's packages: the libraries that the programs load, root certificates,
-# BusyBox for the health check and for `docker exec`, and one account.
-#   docker/root-file-system.sh FOLDER
+# Builds the image's base file system from Debian packages: the shared libraries that the binaries need, CA certificates,
+# BusyBox for the health check and for `docker exec`, and a service account.
+#   docker/root-file-system.sh DIR
 set -eu
-root=${1:?usage: docker/root-file-system.sh FOLDER}
+root=${1:?usage: docker/root-file-system.sh DIR}
 ACCOUNT=10001
 
 apt-get update
@@ -12,7 +12,7 @@ cd "$(mktemp -d)"
 chown _apt .
 apt-get download busybox gcc-12-base libc6 libgcc-s1 libstdc++6
 
-# Scanners of images find the versions in status.d.
+# Image scanners read the package versions from status.d.
 mkdir -p "$root/var/lib/dpkg/status.d"
 for package in *.deb; do
     dpkg-deb --extract "$package" "$root"
@@ -32,5 +32,5 @@ install -m 644 /etc/os-release etc/os-release
 printf 'root:x:0:0::/:/bin/sh\nkalamdb:x:%s:%s::/data:/bin/sh\n' $ACCOUNT $ACCOUNT >etc/passwd
 printf 'root:x:0:\nkalamdb:x:%s:\n' $ACCOUNT >etc/group
 install -d -m 1777 tmp
-# A new volume takes owner and mode from here.
+# A new volume inherits its owner and mode from this directory.
 install -d -m 700 -o $ACCOUNT -g $ACCOUNT data

@@ -1,16 +1,16 @@
 #!/bin/sh
-# Compiles the server and the shell as they are given to others, and puts them into a folder with their licences.
-#   packaging/build.sh FOLDER
+# Builds the release binaries and copies them into a directory with their licenses.
+#   packaging/build.sh DIR
 set -eu
-mkdir -p "${1:?usage: packaging/build.sh FOLDER}"
+mkdir -p "${1:?usage: packaging/build.sh DIR}"
 programs=$(cd "$1" && pwd)
 cd "$(dirname "$0")/.."
 [ -f ui/dist/index.html.gz ] || { echo "the Admin UI is not built: run make ui" >&2 && exit 1; }
 
-# RocksDB goes inside. RUSTFLAGS, even empty, replaces the path to the library that scripts/setup.sh may have found.
+# Link RocksDB statically. Setting RUSTFLAGS, even to nothing, overrides any library path that scripts/setup.sh set.
 export ROCKSDB_COMPILE=1 RUSTFLAGS="${RUSTFLAGS:-}" CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}"
 if [ "$(uname -s)" = Darwin ]; then
-    # A plain fsync of macOS leaves the bytes in the cache of the drive.
+    # On macOS, a plain fsync does not flush the drive's write cache.
     export CXXFLAGS="${CXXFLAGS:-} -DHAVE_FULLFSYNC" MACOSX_DEPLOYMENT_TARGET=12.0
 fi
 cargo build --locked --profile dist --package kalam-server

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Packs the folder of build.sh into a Debian package for this processor.
-#   packaging/deb.sh PROGRAMS FOLDER
+# Packages the output of build.sh as a Debian package for the current architecture.
+#   packaging/deb.sh BINARIES DIR
 set -eu
 umask 022
 # shellcheck source=packaging/names.sh
 . "$(dirname "$0")/names.sh"
-mkdir -p "${2:?usage: packaging/deb.sh PROGRAMS FOLDER}"
+mkdir -p "${2:?usage: packaging/deb.sh BINARIES DIR}"
 programs=$1
 files=$clone/packaging/deb
 architecture=$(dpkg --print-architecture)
@@ -25,7 +25,7 @@ gzip -9n "$tree/usr/share/man/man1/kalam.1"
 "$programs/kalam" completions bash >"$tree/usr/share/bash-completion/completions/kalam"
 
 echo /etc/kalamdb/server.toml >"$tree/DEBIAN/conffiles"
-# For Debian, 1.0.0~rc.1 comes before 1.0.0.
+# Debian marks pre-releases with a tilde: 1.0.0~rc.1 sorts before 1.0.0.
 cat >"$tree/DEBIAN/control" <<END
 Package: kalamdb
 Version: $(echo "$version" | tr - '~')
@@ -36,7 +36,7 @@ Depends: libc6 (>= 2.36), libgcc-s1, libstdc++6 (>= 12), adduser, ca-certificate
 Section: database
 Priority: optional
 Homepage: $homepage
-Description: SQL database with live queries and a private slice per user
- The server as a systemd service, and the shell kalam.
+Description: SQL database with live queries and per-user data isolation
+ Contains the server, which runs as a systemd service, and the kalam shell.
 END
 dpkg-deb --build --root-owner-group -Zxz "$tree" "$2/kalamdb_$architecture.deb"

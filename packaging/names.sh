@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2034
-# For the scripts beside it: where the clone is, and what Cargo.toml says of a release.
+# Shared by the packaging scripts: the repository path and the release metadata from Cargo.toml.
 clone=$(cd "$(dirname "$0")/.." && pwd)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$clone/Cargo.toml")
 homepage=$(sed -n 's/^repository = "\(.*\)"$/\1/p' "$clone/Cargo.toml")

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Prints the section of CHANGELOG.md for a tag. Fails unless the tag is that of the version in Cargo.toml.
+# Prints a tag's section of CHANGELOG.md. Fails unless the tag matches the version in Cargo.toml.
 #   packaging/release-notes.sh TAG
 set -eu
 # shellcheck source=packaging/names.sh

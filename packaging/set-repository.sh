@@ -1,5 +1,5 @@
 #!/bin/sh
-# Changes `repository` in Cargo.toml, and its copies in files that must work by themselves.
+# Changes `repository` in Cargo.toml, and in the standalone files that repeat it.
 #   packaging/set-repository.sh OWNER/NAME
 set -eu
 # shellcheck source=packaging/names.sh
@@ -9,7 +9,7 @@ echo "$new" | grep -Eqx '[A-Za-z0-9-]+/[A-Za-z0-9._-]+' || fail "$new is not OWN
 
 cd "$clone"
 export OLD="$repository" NEW="$new"
-# Names of images have no capitals.
+# Image names must be lowercase.
 git grep -ilF -e "github.com/$OLD" -e "ghcr.io/$OLD" | while read -r file; do
     perl -pi -e 's{github\.com/\Q$ENV{OLD}\E}{github.com/$ENV{NEW}}g; s{ghcr\.io/\Q$ENV{OLD}\E}{ghcr.io/\L$ENV{NEW}}gi' "$file"
 done

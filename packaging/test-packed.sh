@@ -1,8 +1,8 @@
 #!/bin/sh
-# Uses packed files as their user would: the shell finds the server by itself, and a row outlives a restart.
-#   packaging/test-packed.sh archive FOLDER   through install.sh, into a home of its own
+# Smoke-tests a package: the shell must discover the server automatically, and a row must survive a restart.
+#   packaging/test-packed.sh archive DIR      installs with install.sh into a temporary home directory
 #   packaging/test-packed.sh image NAME       needs Docker
-#   packaging/test-packed.sh deb FILE         installs the package: as root, on a machine that is thrown away
+#   packaging/test-packed.sh deb FILE         installs the package; run it as root on a disposable machine
 set -eu
 # shellcheck source=packaging/names.sh
 . "$(dirname "$0")/names.sh"
@@ -16,11 +16,11 @@ wait_for() {
     "$@"
 }
 
-# The first argument restarts the server; the others are the command of the shell.
+# The first argument is the command that restarts the server. The remaining arguments run the shell.
 check_server() {
     restart=$1
     shift
-    [ "$("$@" --version)" = "kalam $version" ] || fail "the shell is not of version $version"
+    [ "$("$@" --version)" = "kalam $version" ] || fail "the shell is not version $version"
     [ "$(uname -s)" != Linux ] || "$@" bench list >/dev/null || fail "kalam bench does not run"
     wait_for "$@" -c 'SELECT 1'
     "$@" -c "CREATE NAMESPACE packed; CREATE TABLE packed.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE='USER');
@@ -60,7 +60,7 @@ container_has() { [ "$(docker inspect --format "{{.State.$1}}" "$container")" = 
 
 restart_container() {
     docker stop -t 8 "$container"
-    container_has ExitCode 0 || fail "the server did not stop in order within 8 s"
+    container_has ExitCode 0 || fail "the server did not shut down gracefully within 8 s"
     docker start "$container"
 }
 
@@ -78,8 +78,8 @@ test_deb() {
     apt-get install -y "$(realpath "$packed")"
     check_server reinstall_deb runuser -u kalamdb -- env -u XDG_CONFIG_HOME kalam
     dpkg --purge kalamdb
-    ! systemctl is-active kalamdb || fail "the service outlived its package"
-    [ -d /var/lib/kalamdb/db ] || fail "the data went with the package"
+    ! systemctl is-active kalamdb || fail "the service is still running after the package was removed"
+    [ -d /var/lib/kalamdb/db ] || fail "the data was deleted with the package"
 }
 
 "test_$1"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Measures the figures of docs/hot-and-cold.md on Linux, with a server of its own.
+"""Runs the measurements in docs/hot-and-cold.md. It starts its own server and works only on Linux.
 
-    scripts/measure-cold-tier.py SERVER rows     needs the module duckdb, and psql with the PG* variables of a scratch database
+    scripts/measure-cold-tier.py SERVER rows     needs the duckdb module, and psql with PG* variables for a scratch database
     scripts/measure-cold-tier.py SERVER users    a million users with 20 rows each
 """
 
@@ -68,7 +68,7 @@ class Server:
         return self.post("sql", {"sql": text, "params": params})["results"][-1].get("rows")
 
     def took_ms(self, text: str, *params: Any) -> float:
-        """Inside the server, without this client."""
+        """Returns the server-side execution time, which excludes this client's overhead."""
         return float(self.post("sql", {"sql": text, "params": params})["took"])
 
     def usage(self) -> str:
@@ -88,13 +88,13 @@ def elapsed_ms(work: Callable[[], Any]) -> float:
 
 
 def compare(title: str, times: int, **sides: Callable[[], float]) -> None:
-    """Medians of sides that take turns."""
+    """Runs the alternatives in turn and prints the median time of each."""
     rounds = [[side() for side in sides.values()] for _ in range(times)]
     print(f"{title}:", ", ".join(f"{name} {statistics.median(ms):.3f} ms" for name, ms in zip(sides, zip(*rounds))))
 
 
 def messages() -> list[tuple[int, int, str, str, int]]:
-    """Six to eighteen random words each; conversations are interleaved."""
+    """Generates messages of 6 to 18 random words, with the conversations interleaved."""
     draw = random.Random(1)
     bodies = (" ".join(draw.choices(WORDS, k=draw.randint(6, 18))) for _ in range(ROWS))
     times = (1_790_000_000_000_000 + n * 50_000 + draw.randrange(50_000) for n in count())
@@ -115,11 +115,11 @@ def measure_sizes(server: Server, rows: list[Any]) -> None:
     print(f"flush: {server.took_ms('STORAGE FLUSH TABLE cold'):.0f} ms")
     server.restart()
     keys, files = size(server.data / "db", "*.sst"), size(server.data / "storage/user", "*")
-    print(f"bytes a row: hot {hot / ROWS:.1f}, cold {files / ROWS:.1f} and {keys / ROWS:.1f} in RocksDB")
+    print(f"bytes per row: hot {hot / ROWS:.1f}, cold {files / ROWS:.1f} and {keys / ROWS:.1f} in RocksDB")
 
 
 def measure_postgres(rows: list[Any]) -> None:
-    # BIGINT has the size of TIMESTAMP.
+    # BIGINT is the same size as TIMESTAMP.
     script = [f"CREATE TABLE measured ({COLUMNS.replace('TIMESTAMP', 'BIGINT')}, PRIMARY KEY (id));", "COPY measured FROM STDIN;"]
     script += ["\t".join(map(str, row)) for row in rows] + ["\\.", "VACUUM ANALYZE measured;"]
     queries = [GROUPS, "SELECT count(*) FROM {}", "SELECT min(created_at), max(created_at) FROM {}", f"SELECT * FROM {{}} WHERE created_at = {rows[ROWS // 2][4]}"]
@@ -127,7 +127,7 @@ def measure_postgres(rows: list[Any]) -> None:
     script += [query.format("measured") + ";" for query in queries for _ in range(5)] + ["DROP TABLE measured;"]
     lines = subprocess.check_output(["psql", "-qAtX", "-v", "ON_ERROR_STOP=1"], input="\n".join(script), text=True).splitlines()
     medians = [statistics.median(float(line.split()[1]) for line in lines[start : start + 5]) for start in range(1, 21, 5)]
-    print(f"PostgreSQL: {float(lines[0]):.1f} bytes a row; GROUP BY, count, min and max, equality: {medians} ms")
+    print(f"PostgreSQL: {float(lines[0]):.1f} bytes per row; GROUP BY, count, min and max, equality: {medians} ms")
 
 
 def measure_scans(server: Server, rows: list[Any]) -> None:
@@ -192,7 +192,7 @@ def measure_rows(server: Server) -> None:
 
 
 def measure_users(server: Server) -> None:
-    """Every twentieth user has one row more, and is due."""
+    """Every twentieth user has one extra row, which makes that user due for a flush."""
 
     def add(first: int) -> None:
         users = range(first, first + 500)
@@ -208,10 +208,10 @@ def measure_users(server: Server) -> None:
         print(f"{title}: ready after {server.start_s * 1_000:.0f} ms, {server.usage()}")
         while "looked at for their flush policy" not in server.log.read_text():
             time.sleep(0.1)
-        print(f"  all slices looked at after {time.perf_counter() - server.began:.1f} s, {server.usage()}")
+        print(f"  all slices checked after {time.perf_counter() - server.began:.1f} s, {server.usage()}")
         while len(list(server.data.glob("storage/user/*/*/manifest.json"))) < USERS // 20:
             time.sleep(5)
-        print(f"  all manifests there after {time.perf_counter() - server.began:.0f} s, {server.usage()}")
+        print(f"  all manifests written after {time.perf_counter() - server.began:.0f} s, {server.usage()}")
 
 
 def main() -> None:

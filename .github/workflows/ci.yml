@@ -28,7 +28,7 @@ jobs:
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
-      # With it, `make setup` takes a compiled RocksDB.
+      # This lets `make setup` install a prebuilt RocksDB.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -53,7 +53,7 @@ jobs:
             target
           key: rust-${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml') }}
           restore-keys: rust-${{ runner.os }}-
-      # With it, `make setup` takes a compiled RocksDB.
+      # This lets `make setup` install a prebuilt RocksDB.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

@@ -1,5 +1,5 @@
-# A tag vX.Y.Z publishes everything, once all of it is built and tested. Started by hand, it publishes nothing.
-# docs/releasing.md has the steps and the secrets.
+# Pushing a vX.Y.Z tag builds and tests every artifact, then publishes them all. A manual run publishes nothing.
+# See docs/releasing.md for the release steps and the required secrets.
 name: release
 on:
   push:
@@ -15,7 +15,7 @@ defaults:
 
 env:
   CARGO_TARGET_DIR: ${{ github.workspace }}/target
-  # A version with a hyphen, such as 1.0.0-rc.1, is never the latest one.
+  # A pre-release version, such as 1.0.0-rc.1, is never marked as the latest.
   CHANNEL: ${{ contains(github.ref_name, '-') && 'next' || 'latest' }}
 
 jobs:
@@ -55,7 +55,7 @@ jobs:
           packaging/archive.sh dist/programs "linux-$PROCESSOR" dist/files
           packaging/deb.sh dist/programs dist/files
           docker save --output "dist/image-$PROCESSOR.tar" "kalamdb:$PROCESSOR"
-      - name: Test what is packed
+      - name: Test the packages
         run: |
           packaging/test-packed.sh archive dist/files
           packaging/test-packed.sh image "kalamdb:$PROCESSOR"
@@ -131,7 +131,7 @@ jobs:
           path: dist/files
           overwrite: true
 
-  # One job for each place, so that one that failed can be run again by itself. Each skips what is already published.
+  # Each registry has its own job, so that a failed job can be rerun alone. Jobs skip what is already published.
   publish-image:
     if: github.event_name == 'push'
     needs: [tests, linux, macos, clients]

@@ -156,8 +156,16 @@ fn a_refusal_says_why_and_leaves_what_was_installed() {
         assert!(said.contains(reason), "{said}");
         page.check_installed("2.0.0 linux-x86_64");
     };
-    check("Linux riscv64", "", "no build for the processor riscv64");
-    check("FreeBSD amd64", "", "no build for the system FreeBSD");
+    check(
+        "Linux riscv64",
+        "",
+        "no prebuilt binaries for the architecture riscv64",
+    );
+    check(
+        "FreeBSD amd64",
+        "",
+        "no prebuilt binaries for the operating system FreeBSD",
+    );
     check("Linux x86_64", "9.9.9", "cannot download");
 
     let sums = page.path(LATEST).join("SHA256SUMS");

@@ -1,5 +1,5 @@
-# Root's password:  docker exec kalamdb cat /data/root-credential
-# A prompt:         docker exec -it kalamdb kalam
+# Show the root password:  docker exec kalamdb cat /data/root-credential
+# Open a SQL shell:        docker exec -it kalamdb kalam
 name: kalamdb
 
 services:
@@ -7,14 +7,14 @@ services:
     container_name: kalamdb
     image: ghcr.io/kalamdb/kalamdb:${KALAMDB_VERSION:-latest}
     pull_policy: missing
-    # For `up --build` in a clone.
+    # Used by `docker compose up --build` in a clone of the repository.
     build:
       context: ../../..
       target: kalamdb
     ports:
       - ${KALAMDB_LISTEN:-127.0.0.1:8080}:8080
     environment:
-      # Without these two, the first start makes random ones and keeps them in the volume.
+      # If these two are unset, the server generates random values on first start and stores them in the volume.
       - KALAMDB_ROOT_PASSWORD
       - KALAMDB_JWT_SECRET
       # A JSON array of OIDC providers.
