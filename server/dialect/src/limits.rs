@@ -1,4 +1,8 @@
-//! Resource limits.
+//! Resource limits that keep one query from exhausting the server's memory or blocking its threads.
+//!
+//! DataFusion tracks only the memory that some of its operators buffer, sizes batches by row count alone, and cannot
+//! interrupt a long computation. These modules close those gaps. They can make a query fail, but they do not change the
+//! rows that it returns.
 
 pub(crate) mod batch_bytes;
 pub mod cancellation;
@@ -14,14 +18,17 @@ use std::sync::Arc;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::Expr;
 
-/// Rows of one batch at most.
+/// The maximum number of rows in a batch.
 pub const BATCH_ROWS: usize = 8_192;
 
-/// Bytes of values that one call of a function may give for one batch.
+/// The maximum number of bytes that one function call may return for one batch. Batches are sized against the same
+/// limit.
 pub(crate) const VALUES_BYTES_MAX: usize = kalam_sql::TEXT_BYTES_MAX;
 
-/// The call with the bound of its function. What `a || b` and `[a, b]` become is DataFusion's own function and not that of
-/// [`all`]. Aggregates have a bound over windows only.
+/// Wraps a function call so that its size limit applies.
+///
+/// Registering wrapped functions is not enough, because the planner turns `a || b` and `[a, b]` into calls of
+/// DataFusion's unwrapped functions. Aggregates are wrapped only when they are used as window functions.
 pub(crate) fn bounded_call(expr: Expr) -> Transformed<Expr> {
     let mut call = match expr {
         Expr::ScalarFunction(call) => call,

@@ -1,4 +1,4 @@
-//! The optimizer's rules for logical plans: DataFusion's, some of which see to more here.
+//! The lists of logical and physical optimizer rules: DataFusion's defaults, with our workarounds installed.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use crate::workarounds::{keep_filter_above_aggregate, keep_nulls_in_simplifier};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
+/// Returns DataFusion's logical optimizer rules in their default order, four of them wrapped in workarounds.
 pub fn optimizer_rules() -> Vec<Rule> {
     let mut rules = Optimizer::new().rules;
     extend(
@@ -45,18 +46,21 @@ pub fn optimizer_rules() -> Vec<Rule> {
     rules
 }
 
-/// What takes the place of a rule, which it is given.
+/// A function that runs instead of a rule. It receives the original rule, so that it can call it.
 type Rewrite<R> = fn(&R, LogicalPlan, &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>>;
 
+/// Replaces the rule that has the name of `inner` with one that calls `rewrite`.
 fn extend<R: OptimizerRule + Send + Sync + 'static>(
     rules: &mut [Rule],
     inner: R,
     rewrite: Rewrite<R>,
 ) {
     let rule = rules.iter_mut().find(|rule| rule.name() == inner.name());
-    *rule.expect("it is one of DataFusion's rules") = Arc::new(Extended { inner, rewrite });
+    *rule.expect("the wrapped rule is one of DataFusion's default rules") =
+        Arc::new(Extended { inner, rewrite });
 }
 
+/// A DataFusion rule together with the workaround that runs in its place. It also checks for cancellation.
 #[derive(Debug)]
 struct Extended<R> {
     inner: R,
@@ -82,7 +86,8 @@ impl<R: OptimizerRule> OptimizerRule for Extended<R> {
     }
 }
 
-/// DataFusion's rules for physical plans, all of which see the joins like that.
+/// Returns DataFusion's physical optimizer rules, preceded by the workaround for outer joins, which all of them depend
+/// on.
 pub fn physical_optimizer_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
     let mut rules = PhysicalOptimizer::new().rules;
     rules.insert(0, Arc::new(OptionalSides));

@@ -1,4 +1,9 @@
-//! PostgreSQL semantics.
+//! Gives SQL the meaning that it has in PostgreSQL where DataFusion deliberately differs, and adds KalamDB's own types
+//! and functions.
+//!
+//! [`syntax`] rewrites the syntax tree before planning. [`type_resolution`] assigns types once the parameters are
+//! bound. [`checked_arithmetic`] then replaces operators and casts with functions, which [`functions`] and the other
+//! modules implement. The module comments say what DataFusion would do instead.
 
 mod canonical_floats;
 pub(crate) mod cast_types;

@@ -1,4 +1,11 @@
-//! Workarounds for DataFusion bugs.
+//! Workarounds for bugs and missing features in DataFusion 55.
+//!
+//! Each module comment shows a query that DataFusion gets wrong, and links to the upstream issue if one is known. When
+//! DataFusion is upgraded, run that query without the workaround to find out whether it is still needed.
+//!
+//! The examples use these tables, whose `id` columns are NOT NULL:
+//! - `t (id, a)` has the rows `(1, 1)`, `(2, 2)` and `(3, NULL)`.
+//! - `u (id, t_id, b)` has the rows `(1, 1, 10)`, `(2, 1, NULL)` and `(3, 2, 20)`.
 
 pub(crate) mod align_recursive_cte_metadata;
 pub(crate) mod except_intersect_all;

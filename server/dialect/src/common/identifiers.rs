@@ -2,7 +2,7 @@
 
 use datafusion::sql::sqlparser::ast;
 
-/// Unquoted identifiers fold to lower case.
+/// Returns the name that an identifier refers to. Unquoted identifiers are folded to lower case, as in PostgreSQL.
 pub fn folded(ident: &ast::Ident) -> String {
     if ident.quote_style.is_some() {
         ident.value.clone()

@@ -7,6 +7,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec};
 
+/// Returns whether `operator` is a comparison, including `IS [NOT] DISTINCT FROM`.
 pub fn compares(operator: Operator) -> bool {
     matches!(
         operator,
@@ -21,7 +22,7 @@ pub fn compares(operator: Operator) -> bool {
     )
 }
 
-/// How the node joins, if it does so and not by sorting.
+/// Returns the join type of a hash join or nested loop join, and `None` for any other node.
 pub(crate) fn join_type(node: &Arc<dyn ExecutionPlan>) -> Option<JoinType> {
     if let Some(join) = node.downcast_ref::<HashJoinExec>() {
         return Some(*join.join_type());

@@ -9,7 +9,7 @@ use kalam_link_core::{DataType, Decimal, Value};
 use kalam_model::{ColumnDef, ColumnId};
 use kalam_store::arrow_types::arrow_type;
 
-/// A value as DataFusion's literal of the Arrow type of `data_type`, which is the value's own type.
+/// Converts a value of type `data_type` to a DataFusion literal of the corresponding Arrow type.
 pub fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
     match value {
         Value::Null => ScalarValue::try_from(&arrow_type(data_type)).unwrap_or(ScalarValue::Null),
@@ -44,7 +44,7 @@ pub fn scalar_of(value: &Value, data_type: DataType) -> ScalarValue {
     }
 }
 
-/// The literal of a decimal, with the digits that it is written with.
+/// Converts a decimal to a literal with the precision and scale that it was written with.
 pub fn decimal_scalar(number: Decimal) -> ScalarValue {
     scalar_of(
         &Value::Decimal(number),
@@ -52,7 +52,7 @@ pub fn decimal_scalar(number: Decimal) -> ScalarValue {
     )
 }
 
-/// The literal of an embedding.
+/// Converts an embedding to a literal.
 pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
     let length = i32::try_from(floats.len()).unwrap_or(i32::MAX);
     let items = Arc::new(arrow::array::Float32Array::from(floats.to_vec()));
@@ -62,7 +62,8 @@ pub(crate) fn embedding_scalar(floats: &[f32]) -> ScalarValue {
     )))
 }
 
-/// A nameless column: parameters are read by the rules of columns.
+/// Returns a column definition without a name, so that a parameter can be converted by the same rules as a column
+/// value.
 pub fn column(data_type: DataType) -> ColumnDef {
     ColumnDef {
         id: ColumnId(0),

@@ -4,19 +4,22 @@ use arrow::datatypes::{DataType as ArrowType, Field as ArrowField};
 use kalam_link_core::DataType;
 use kalam_store::arrow_types::TYPE_METADATA;
 
-/// The type that the wire names for an Arrow column.
+/// Returns the type that clients see for an Arrow field. The field's metadata identifies types that Arrow lacks, such
+/// as UUID.
 pub fn wire_type(field: &ArrowField) -> DataType {
     let named = field
         .metadata()
         .get(TYPE_METADATA)
         .and_then(|json| serde_json::from_str::<DataType>(json).ok());
-    // Casts and functions may keep the metadata of their argument.
+    // A cast or function may keep the metadata of its argument, so the metadata counts only if it matches the Arrow
+    // type.
     match named {
         Some(named) if kalam_store::arrow_types::arrow_type(named) == *field.data_type() => named,
         _ => wire_type_of(field.data_type()),
     }
 }
 
+/// Returns the type that clients see for an Arrow type without metadata.
 pub fn wire_type_of(arrow: &ArrowType) -> DataType {
     match arrow {
         ArrowType::Boolean => DataType::Boolean,

@@ -1,11 +1,11 @@
-//! Batches have a bound of bytes where DataFusion only counts their rows.
+//! Limits the size of batches in bytes. DataFusion limits only their row count.
 //!
-//! A text of 200 KB that a join repeats for 8,192 rows needs 1.6 GB at once. Nothing counts these before the system
-//! refuses them, which ends the process and not just the query. So joins, UNNEST and operators that put small batches
-//! together run with a bound, and window functions count what they gather and give. Aggregates and sorts do so
-//! themselves and give no row twice: they are left alone.
+//! A 200 KB string that a join repeats for 8,192 rows needs a single allocation of 1.6 GB. The memory pool does not see
+//! that allocation, and if it fails, the whole process aborts. This rule therefore limits the batches of joins, of
+//! UNNEST and of operators that coalesce small batches. It also makes window operators account for their input and
+//! output. Aggregates and sorts are left alone, because they track their own memory and never repeat a row.
 //!
-//! The same wrapper gives every operator its cancellation [`checkpoints`].
+//! The same wrapper adds [`cancellation_checkpoints`] to every operator.
 
 mod cancellation_checkpoints;
 mod coalesce;
@@ -41,7 +41,8 @@ use parking_lot::Mutex;
 use join_lanes::Lanes;
 use window_operators::Kept;
 
-/// The rule that puts the bounds in. To be the last one: what it changes looks the same to others.
+/// The physical optimizer rule that adds the limits. It must run last, because other rules cannot tell a wrapper from
+/// the operator inside it.
 #[derive(Debug)]
 pub struct BoundedBatches;
 
@@ -67,6 +68,7 @@ impl PhysicalOptimizerRule for BoundedBatches {
     }
 }
 
+/// Wraps `node` or its inputs in the limit that the operator needs, if any.
 fn bounded(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
     let subqueries = subqueries(&node)?;
     if node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
@@ -111,7 +113,7 @@ fn bounded(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Execution
     Ok(Transformed::yes(Bounded::over(ungathered, Bound::Gathered)))
 }
 
-/// The subqueries whose one value each stands in an expression of `node`.
+/// Returns the scalar subqueries in the expressions of `node`.
 fn subqueries(node: &Arc<dyn ExecutionPlan>) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
     let mut subqueries = Vec::new();
     node.apply_expressions(&mut |expr| {
@@ -125,7 +127,7 @@ fn subqueries(node: &Arc<dyn ExecutionPlan>) -> Result<Vec<Arc<dyn PhysicalExpr>
     Ok(subqueries)
 }
 
-/// `node` with a bound on what it reads.
+/// Returns `node` with `bound` applied to each of its inputs.
 fn with_input(node: Arc<dyn ExecutionPlan>, bound: &Bound) -> Result<Arc<dyn ExecutionPlan>> {
     let inputs = node.children().into_iter();
     let inputs = inputs
@@ -137,34 +139,36 @@ fn with_input(node: Arc<dyn ExecutionPlan>, bound: &Bound) -> Result<Arc<dyn Exe
     )
 }
 
-/// How batches are kept small.
+/// The treatment that a [`LimitedExec`] applies to the batches of its operator.
 #[derive(Clone)]
 enum Bound {
-    /// A join makes smaller ones when rows are large. The subqueries are those of its condition.
+    /// Makes a join produce smaller batches when rows are large. Holds the scalar subqueries of the join condition.
     Lanes(Vec<Arc<dyn PhysicalExpr>>),
-    /// They are put together by bytes too.
+    /// Coalesces small batches, up to a limit in bytes.
     Gathered,
-    /// They seem to have no end: of such the operator above gathers none.
+    /// Declares the stream to be unbounded, which stops the parent operator from coalescing its batches.
     Endless,
-    /// They have few rows if the operator above puts a large value of these subqueries beside each.
+    /// Splits batches, because the parent operator repeats the possibly large values of these scalar subqueries for
+    /// each row.
     Beside(Vec<Arc<dyn PhysicalExpr>>),
-    /// They are small enough for the operator above to repeat each row for the items of these lists.
+    /// Splits batches, because the parent operator repeats each row for every element of these lists.
     Unnested(Vec<ListUnnest>),
-    /// What window functions gather and give is counted.
+    /// Accounts for the input and the results of a window operator.
     Windows,
-    /// They are counted until the operator above needs them no more.
+    /// Accounts for the batches until the parent window operator no longer needs them.
     Kept(Kept),
-    /// They are left as they are, but end when the query is cancelled.
+    /// Passes batches through unchanged, but fails when the query is cancelled.
     Cancellable,
 }
 
-/// Stands in the place of an operator and looks like it, so that plans are shown, searched and run again as ever.
+/// A wrapper that applies a [`BatchLimit`] to an operator. It has the operator's name, children and properties, so the
+/// plan can still be displayed, searched and re-executed.
 struct Bounded {
     operator: Arc<dyn ExecutionPlan>,
     bound: Bound,
     properties: Arc<PlanProperties>,
     lanes: Lanes,
-    /// Of window functions under way.
+    /// The metrics of a window operator's executions.
     metrics: Mutex<MetricsSet>,
 }
 
@@ -273,7 +277,8 @@ impl ExecutionPlan for Bounded {
             let joined = self
                 .lanes
                 .execute(&self.operator, bytes, partition, context)?;
-            // Behind a large row the join takes small steps. Operators above it need not.
+            // After a large row, the join produces small batches. Coalesce them so that parent operators do not slow
+            // down.
             return Ok(coalesce::gathered(joined, rows));
         }
         if let Bound::Windows = &self.bound {

@@ -1,7 +1,8 @@
 //! Stops the work of a query that has timed out, lost its client or been killed.
 //!
-//! Dropping a future stops only code that yields, and a join or window function can compute for minutes without yielding. So the
-//! thread that works for a query knows its cancellation token, and long loops call [`check`].
+//! Dropping a future stops only code that yields, and a join or window function can compute for minutes without
+//! yielding. A thread-local variable therefore holds the cancellation token of the current query, and long loops call
+//! [`check`].
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -17,7 +18,7 @@ use crate::error::Error;
 const TIME_SLICE: Duration = Duration::from_millis(50);
 
 thread_local! {
-    /// The token of the query that the thread works for, and when this stretch of work began.
+    /// The token of the query that this thread is running, and the start of the current time slice.
     static CURRENT: RefCell<Option<(CancellationToken, Instant)>> = const { RefCell::new(None) };
 }
 
@@ -28,9 +29,9 @@ pub struct CancellationHandle {
     pub guard: Arc<dyn Any + Send + Sync>,
 }
 
-/// Runs `work` for the query with this token. Nested calls belong to the outermost one.
+/// Runs `work` with `token` as the current token. In nested calls, the outermost token applies.
 pub fn scope<T>(token: &CancellationToken, work: impl FnOnce() -> T) -> T {
-    /// Also clears the scope after a panic, which the thread survives.
+    /// A guard that clears the current token, even after a panic, which the thread survives.
     struct Leave;
     impl Drop for Leave {
         fn drop(&mut self) {
@@ -45,7 +46,7 @@ pub fn scope<T>(token: &CancellationToken, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Fails if the thread works for a query that was cancelled.
+/// Fails if this thread is running a query that was cancelled.
 pub(crate) fn check() -> Result<()> {
     CURRENT.with_borrow(|current| match current {
         Some((token, _)) if token.is_cancelled() => {
@@ -55,7 +56,7 @@ pub(crate) fn check() -> Result<()> {
     })
 }
 
-/// Whether the current query has used up its time slice.
+/// Returns whether the current query has used up its time slice.
 pub(crate) fn should_yield() -> bool {
     CURRENT.with_borrow(|current| {
         let since = current.as_ref().map(|(_, since)| since);

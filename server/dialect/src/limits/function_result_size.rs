@@ -1,8 +1,8 @@
-//! Bounds on functions whose result can be far larger than their arguments: `repeat('x', 1000000000)`.
+//! Limits functions whose result can be far larger than their arguments, such as `repeat('x', 1000000000)`.
 //!
-//! The size of each row's result is estimated from above before the function is called. A row that may pass the bound
-//! fails; a batch that may is evaluated in parts, and fails if the parts together pass it. What all calls of all queries
-//! give together is counted by [`memory`].
+//! An upper bound on the result of each row is estimated before the function is called. If a single row may exceed the
+//! limit, the call fails. If only the whole batch may exceed it, the batch is evaluated in parts, and the call fails if
+//! the parts together turn out too large. [`memory`] accounts for the results of all calls in all queries.
 
 use arrow::array::{Array as _, ArrayRef, AsArray as _};
 use arrow::compute::{cast, concat};
@@ -18,10 +18,10 @@ use std::sync::Arc;
 use super::regex_search_time::{STEPS_MAX, Search};
 use super::{VALUES_BYTES_MAX, cancellation, memory};
 
-/// Steps of work that count like one byte of a result.
+/// The number of computation steps that count as one byte of result.
 const STEPS_PER_BYTE: u64 = 16;
 
-/// The function, bounded if it has to be and is not yet.
+/// Wraps `function` in its limit. Returns it unchanged if it needs no limit or already has one.
 pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     match Growth::of(function.name()) {
         Some(growth) if !function.inner().is::<Bounded>() => {
@@ -34,7 +34,7 @@ pub(crate) fn bounded(function: Arc<ScalarUDF>) -> Arc<ScalarUDF> {
     }
 }
 
-/// How a result grows with its arguments.
+/// The way in which the result of a function grows with its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Growth {
     /// `repeat(text, n)`, `array_repeat(value, n)`
@@ -47,15 +47,16 @@ enum Growth {
     Rewrite,
     /// `concat(a, b, …)`, `make_array(a, b, …)`
     Sum,
-    /// `upper(text)`, `array_sort(array)`: no larger than its arguments, so it is only counted.
+    /// `upper(text)`, `array_sort(array)`: the result is no larger than the arguments, so it only needs memory
+    /// accounting.
     Copy,
     /// `array_to_string(array, delimiter)`
     Join,
     /// `range(start, stop, step)`
     Series,
-    /// `levenshtein(a, b)`: not the result but the work grows.
+    /// `levenshtein(a, b)`: the CPU time grows, not the result.
     Work,
-    /// `regexp_count(text, pattern)`: bounded in time, see [`Search`].
+    /// `regexp_count(text, pattern)`: limited in time by [`RegexSearch`].
     Search,
 }
 
@@ -83,7 +84,7 @@ impl Growth {
         })
     }
 
-    /// Bytes that the result of one row takes at most, roughly.
+    /// Returns an approximate upper bound on the size of one row's result, in bytes.
     fn estimate(self, args: &[Argument], row: usize) -> u64 {
         let bytes = |index: usize| args.get(index).map_or(0, |arg| arg.bytes(row));
         let number = |index: usize| args.get(index).map_or(0, |arg| arg.number(row));
@@ -108,12 +109,12 @@ impl Growth {
     }
 }
 
-/// One argument with a value for each row.
+/// One function argument, expanded to a value for each row.
 struct Argument {
     values: ArrayRef,
-    /// The same as 64-bit integers, where there is such a thing.
+    /// The values as 64-bit integers, if they are integers, timestamps or dates.
     numbers: Option<ArrayRef>,
-    /// Bytes of a row if they are not known for each.
+    /// The average size of a value, which is used for types other than strings.
     bytes_per_row: u64,
 }
 
@@ -177,6 +178,7 @@ impl Argument {
             .unwrap_or(0)
     }
 
+    /// Returns the size of this string after every `from` in it is replaced with `to`.
     fn replaced(&self, row: usize, from: &Self, to: &Self) -> u64 {
         let (Some(text), Some(from), Some(to)) = (self.text(row), from.text(row), to.text(row))
         else {
@@ -190,7 +192,7 @@ impl Argument {
         (text.len() as u64).saturating_add((found as u64).saturating_mul(to.len() as u64))
     }
 
-    /// The absolute length of a step in the unit of [`signed`](Self::signed).
+    /// Returns the absolute length of a series step, in the unit of [`signed`](Self::signed).
     fn step(&self, row: usize) -> Option<u128> {
         if let ArrowType::Interval(_) = self.values.data_type() {
             let target = ArrowType::Interval(IntervalUnit::MonthDayNano);
@@ -223,7 +225,7 @@ fn series_bytes(args: &[Argument], row: usize) -> u64 {
     u64::try_from((span / step).saturating_add(1).saturating_mul(8)).unwrap_or(u64::MAX)
 }
 
-/// Steps of a search in one row.
+/// Returns the number of steps that the regular expression search of one row may take.
 fn steps_of(search: &mut Search, args: &[Argument], row: usize) -> Result<u64> {
     let text = |index: usize| args.get(index).and_then(|arg| arg.text(row));
     match (text(0), text(1)) {
@@ -235,6 +237,7 @@ fn steps_of(search: &mut Search, args: &[Argument], row: usize) -> Result<u64> {
     }
 }
 
+/// A wrapper that enforces the result size limit of a scalar function.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Bounded {
     inner: Arc<ScalarUDF>,
@@ -244,12 +247,12 @@ struct Bounded {
 impl Bounded {
     fn refused<T>(&self) -> Result<T> {
         exec_err!(
-            "{}() gives more than {VALUES_BYTES_MAX} bytes",
+            "{}() returns more than {VALUES_BYTES_MAX} bytes",
             self.inner.name()
         )
     }
 
-    /// Rows after which a part ends, for parts that each stay below the bound.
+    /// Splits the batch into parts that each stay within the limit, and returns the end row of each part.
     fn parts(&self, args: &ScalarFunctionArgs, search: &mut Option<Search>) -> Result<Vec<usize>> {
         if self.growth == Growth::Copy {
             return Ok(vec![args.number_rows]);

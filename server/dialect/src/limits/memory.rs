@@ -1,8 +1,9 @@
-//! Memory that DataFusion does not count, in the pool that all queries share.
+//! Accounts for memory that DataFusion does not track, in the pool that all queries share.
 //!
-//! Its operators count what they gather, but not what functions make on the way: a thousand long texts beside each other
-//! in one batch would end the process and not just the query. Here the buffers themselves hold their reservation, for as
-//! long as anything refers to them.
+//! DataFusion's operators reserve memory for the rows that they buffer, but not for the intermediate results of
+//! functions. A thousand columns of long strings in one batch could therefore abort the whole process. This module
+//! attaches a reservation to the Arrow buffers of a result, so the memory stays reserved for as long as anything refers
+//! to them.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -14,34 +15,36 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use datafusion::logical_expr::ColumnarValue;
 
-/// What one value for all rows may take, repeated for each of them, without being counted.
+/// The size up to which a scalar, repeated for every row of a batch, is not accounted for.
 const UNCOUNTED_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
-    /// An empty reservation in the pool of the thread's queries; `None` on threads that run none.
+    /// An empty reservation in the query memory pool, or `None` on threads that do not run queries.
     static MEMORY: RefCell<Option<MemoryReservation>> = const { RefCell::new(None) };
-    /// The constants of the statement that the thread plans.
+    /// The constants of the statement that this thread is planning.
     static CONSTANTS: RefCell<Option<Constants>> = const { RefCell::new(None) };
 }
 
+/// The memory reserved for constants while one statement is planned.
 struct Constants {
     memory: MemoryReservation,
-    /// The planner leaves an expression that fails to run time: the plan must fail instead.
+    /// Whether a reservation has failed. The optimizer defers a failing constant expression to run time, but in this
+    /// case planning must fail.
     refused: bool,
 }
 
-/// A part of the pool that belongs to nothing of DataFusion.
+/// Returns an empty reservation in `pool` that does not belong to any DataFusion operator.
 pub fn reservation(pool: &Arc<dyn MemoryPool>) -> MemoryReservation {
     MemoryConsumer::new("values").register(pool)
 }
 
-/// Has the calling thread count into `pool` from here on.
+/// Makes the calling thread reserve memory in `pool` from now on.
 pub fn count_into(pool: &Arc<dyn MemoryPool>) {
     MEMORY.set(Some(reservation(pool)));
 }
 
-/// Counts into `memory` the constants of a statement while it is planned, and rows of the server's own tables. Gives it back
-/// if they fit.
+/// Runs `plan` and charges `memory` for the constants and system table rows that it creates. Returns the reservation,
+/// or an error if they did not fit.
 pub fn with_constants<T>(
     memory: MemoryReservation,
     plan: impl FnOnce() -> T,
@@ -63,12 +66,13 @@ pub fn with_constants<T>(
     (planned, constants)
 }
 
-/// Whether the thread plans a statement.
+/// Returns whether this thread is planning a statement.
 pub(crate) fn is_planning() -> bool {
     CONSTANTS.with_borrow(Option::is_some)
 }
 
-/// Counts a constant of the statement that the thread plans; `None` if it plans none.
+/// Reserves memory for a constant of the statement that this thread is planning. Returns `None` if it is not planning
+/// one.
 pub fn add_constant(bytes: usize) -> Option<Result<()>> {
     CONSTANTS.with_borrow_mut(|constants| {
         let constants = constants.as_mut()?;
@@ -78,7 +82,7 @@ pub fn add_constant(bytes: usize) -> Option<Result<()>> {
     })
 }
 
-/// What a function gave for `rows` rows, counted until it is dropped.
+/// Reserves memory for a function's result for `rows` rows, until the result is dropped.
 pub(crate) fn counted(value: ColumnarValue, rows: usize) -> Result<ColumnarValue> {
     let bytes = match &value {
         ColumnarValue::Array(array) => array.get_buffer_memory_size(),
@@ -105,12 +109,12 @@ pub(crate) fn counted(value: ColumnarValue, rows: usize) -> Result<ColumnarValue
     Ok(ColumnarValue::Array(make_array(data)))
 }
 
-/// An empty reservation in the pool of the thread's queries, if it runs any.
+/// Returns an empty reservation in the query memory pool, or `None` if this thread does not run queries.
 pub(crate) fn nothing_reserved() -> Option<MemoryReservation> {
     MEMORY.with_borrow(|memory| memory.as_ref().map(MemoryReservation::new_empty))
 }
 
-/// A buffer that gives back its memory when nothing refers to it any more.
+/// A buffer that releases its reservation when the last reference to it is dropped.
 struct Owned {
     buffer: Buffer,
     _memory: Arc<MemoryReservation>,
@@ -122,6 +126,7 @@ impl AsRef<[u8]> for Owned {
     }
 }
 
+/// Attaches `memory` to every buffer of `data`, without copying the buffers.
 fn with_owner(data: &ArrayData, memory: &Arc<MemoryReservation>) -> Result<ArrayData> {
     let owned = |buffer: &Buffer| {
         Buffer::from(Bytes::from_owner(Owned {

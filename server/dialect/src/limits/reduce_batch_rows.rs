@@ -1,7 +1,7 @@
-//! Batches of few rows for plans with large constants or very many columns.
+//! Reduces the batch size of plans that have large constants or very many columns.
 //!
-//! DataFusion repeats a constant for each row of a batch: `repeat('x', 60000000)` beside 8,192 rows would need 500 GB,
-//! which ends the process and not just the query.
+//! DataFusion repeats a constant for each row of a batch. `repeat('x', 60000000)` in a batch of 8,192 rows would need
+//! 500 GB, which would abort the whole process.
 
 use std::sync::Arc;
 
@@ -13,10 +13,11 @@ use datafusion::physical_plan::filter::FilterExec;
 
 use super::VALUES_BYTES_MAX;
 
-/// What a row takes in each column at least, roughly.
+/// The approximate minimum size of a value in a column.
 const CELL_BYTES: usize = 8;
 
-/// Rows of a batch for which the constants of any node of the plan can be repeated; `None` if `usual` is not too many.
+/// Returns the batch size at which every node of the plan can repeat its constants within the limit. Returns `None` if
+/// `usual` is small enough.
 pub fn narrower_batch(plan: &Arc<dyn ExecutionPlan>, usual: usize) -> Result<Option<usize>> {
     let mut widest = 1;
     plan.apply(|node| {
@@ -31,7 +32,7 @@ pub fn narrower_batch(plan: &Arc<dyn ExecutionPlan>, usual: usize) -> Result<Opt
                 Ok(TreeNodeRecursion::Continue)
             })
         })?;
-        // A filter, also that of a table, compares with its constants one after the other and keeps none.
+        // A filter, including that of a table scan, evaluates its constants one at a time and keeps none of them.
         let is_filter = node.is::<FilterExec>() || node.children().is_empty();
         let constants = if is_filter { largest } else { sum };
         widest = widest.max(constants + node.schema().fields().len() * CELL_BYTES);

@@ -1,5 +1,7 @@
-//! A bound on the time of regular expressions that are looked for again and again: each single search takes time in
-//! proportion to the text, but `regexp_count(text, '.*[^A-Z]|[A-Z]')` looks at the rest of it for every match.
+//! Limits the time of functions that search for a regular expression repeatedly.
+//!
+//! A single search takes linear time, but `regexp_count(text, '.*[^A-Z]|[A-Z]')` scans the rest of the string for every
+//! match, which takes quadratic time.
 
 use std::time::{Duration, Instant};
 
@@ -8,24 +10,24 @@ use regex::Regex;
 
 use super::{cancellation, memory};
 
-/// How long one call may search. Others wait for its thread meanwhile.
+/// The maximum duration of one call. The call blocks its thread, which other queries are waiting for.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-/// Steps that are taken without a look at the clock: a fraction of a second.
+/// The number of steps that may run between two deadline checks. They take a fraction of a second.
 pub(super) const STEPS_MAX: u64 = 1 << 26;
 
-/// The searches of one call.
+/// The deadline and the compiled pattern of one function call.
 pub(super) struct Search {
     function: &'static str,
-    /// Which argument has the flags.
+    /// The index of the argument that holds the flags.
     pub flags: usize,
     until: Instant,
-    /// The last pattern that was tried, with its flags.
+    /// The most recently compiled pattern, including its flags.
     tried: Option<(String, Regex)>,
 }
 
 impl Search {
-    /// `None` for functions that search once or not at all.
+    /// Starts timing a call. Returns `None` for functions that search at most once.
     pub fn begin(function: &str) -> Option<Self> {
         let (function, flags) = match function {
             "regexp_count" => ("regexp_count", 3),
@@ -43,29 +45,35 @@ impl Search {
 
     pub fn check_time(&self) -> Result<()> {
         if Instant::now() > self.until {
-            return exec_err!("{}() searches for too long", self.function);
+            return exec_err!("{}() took too long to search", self.function);
         }
         cancellation::check()
     }
 
-    /// Steps that a text may take; one that may take too many is searched here first, with a look at the clock.
+    /// Returns the worst-case number of steps for searching `text`. If that exceeds [`STEPS_MAX`], it first runs the
+    /// search itself, with deadline checks.
     pub fn steps(&mut self, text: &str, pattern: &str, flags: &str) -> Result<u64> {
         let bytes = text.len() as u64;
         if self.function == "regexp_replace" && !flags.contains('g') {
-            // The first match only.
+            // Without the flag `g`, only the first match is searched for.
             return Ok(bytes);
         }
         let steps = bytes.saturating_mul(bytes);
         if steps > STEPS_MAX {
             if memory::is_planning() {
-                // The planner tries each constant several times. Those that fail are left to the run.
-                return exec_err!("{}() would search for long", self.function);
+                // The optimizer evaluates a constant expression several times. Failing here defers the expression to
+                // run time.
+                return exec_err!(
+                    "{}() may take too long to evaluate during planning",
+                    self.function
+                );
             }
             self.try_out(text, pattern, flags)?;
         }
         Ok(steps)
     }
 
+    /// Runs the search and checks the deadline after each match.
     fn try_out(&mut self, text: &str, pattern: &str, flags: &str) -> Result<()> {
         let flags: String = flags.chars().filter(|flag| *flag != 'g').collect();
         let pattern = if flags.is_empty() {
@@ -78,7 +86,7 @@ impl Search {
             .as_ref()
             .is_none_or(|(known, _)| *known != pattern)
         {
-            // The function itself says what is wrong with it.
+            // An invalid pattern is ignored here, because the function itself reports it.
             self.tried = Regex::new(&pattern).ok().map(|regex| (pattern, regex));
         }
         let Some((_, regex)) = &self.tried else {
@@ -102,7 +110,7 @@ mod tests {
         assert!(search.steps(&text, "b", "i").is_ok());
         search.until = Instant::now();
         let error = search.steps(&text, ".*[^A-Z]|[A-Z]", "").unwrap_err();
-        assert!(error.to_string().contains("searches for too long"));
+        assert!(error.to_string().contains("took too long to search"));
         let mut replace = Search::begin("regexp_replace").unwrap();
         replace.until = search.until;
         assert!(replace.steps(&text, ".*[^A-Z]|[A-Z]", "i").is_ok());

@@ -1,8 +1,9 @@
-//! Aggregates over windows, whose results are counted while they are made.
+//! Accounts for the results of aggregates that are used as window functions, while the results are produced.
 //!
-//! Such an aggregate gives a value for each row: `max(body) OVER ()` takes as many copies of one text as there are rows.
-//! A condition (`FILTER`) becomes the last argument. Without it nobody could tell how many rows get the value, nor what
-//! the condition itself takes.
+//! Such an aggregate returns a value for each row: `max(body) OVER ()` creates one copy of a string per row.
+//!
+//! The wrapper takes a `FILTER` condition as its last argument. Otherwise it could not know how many rows receive the
+//! value, and the memory of the condition itself would not be accounted for.
 
 use std::borrow::Cow;
 use std::mem;
@@ -25,10 +26,11 @@ use datafusion::logical_expr::{
 use super::batch_bytes::value_sizes::value_bytes;
 use super::{cancellation, memory};
 
-/// Aggregates that give values of any size.
+/// Aggregates whose results have a variable size.
 const GROWING: [&str; 5] = ["any_value", "array_agg", "max", "min", "string_agg"];
 
-/// Aggregates that go through their whole frame for each row, as those with DISTINCT do. They are wrapped so that they can be cancelled.
+/// Aggregates that scan their whole frame for each row, as DISTINCT aggregates do. They are wrapped so that they can be
+/// cancelled.
 const SLOW: [&str; 6] = [
     "approx_distinct",
     "approx_median",
@@ -38,10 +40,10 @@ const SLOW: [&str; 6] = [
     "percentile_cont",
 ];
 
-/// Results are counted as soon as they take this much.
+/// The amount of results that may accumulate before memory is reserved for them.
 const BYTES_COUNTED_MIN: usize = 64 << 10;
 
-/// The call with its results counted, if they or the values of its condition can be large.
+/// Wraps a window aggregate if it is slow, or if its results or the values in its condition can be large.
 pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
     let aggregate = match &call.fun {
         WindowFunctionDefinition::AggregateUDF(aggregate)
@@ -71,7 +73,7 @@ pub(crate) fn counted(mut call: Box<WindowFunction>) -> Transformed<Expr> {
     Transformed::yes(Expr::WindowFunction(call))
 }
 
-/// Whether `condition` does more than to compare columns with constants.
+/// Returns whether `condition` computes values, instead of only comparing columns with constants.
 fn makes_values(condition: &Expr) -> bool {
     let makes = condition.exists(|part| {
         Ok(matches!(
@@ -82,18 +84,19 @@ fn makes_values(condition: &Expr) -> bool {
     makes.unwrap_or(true)
 }
 
+/// A wrapper around an aggregate function that reserves memory for its results and checks for cancellation.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Counted {
     inner: Arc<AggregateUDF>,
     signature: Signature,
-    /// Whether a condition comes after the arguments of `inner`.
+    /// Whether a FILTER condition follows the arguments of `inner`.
     is_filtered: bool,
-    /// Whether all rows of a partition get one value.
+    /// Whether all rows of a window partition receive the same value.
     is_constant: bool,
 }
 
 impl Counted {
-    /// The arguments of `inner`.
+    /// Returns the arguments of `inner`, without the condition.
     fn own<'a, T>(&self, arguments: &'a [T]) -> &'a [T] {
         match arguments.split_last() {
             Some((_condition, own)) if self.is_filtered => own,
@@ -142,7 +145,7 @@ impl AggregateUDFImpl for Counted {
         self.inner.is_nullable()
     }
 
-    /// Types are settled before this function takes the place of `inner`.
+    /// Keeps the types, because they were coerced before this wrapper replaced `inner`.
     fn coerce_types(&self, types: &[ArrowType]) -> Result<Vec<ArrowType>> {
         Ok(types.to_vec())
     }
@@ -182,21 +185,22 @@ impl AggregateUDFImpl for Counted {
     }
 }
 
+/// The accumulator of a [`TrackedAggregate`].
 #[derive(Debug)]
 struct Counting {
     inner: Box<dyn Accumulator>,
     is_filtered: bool,
     is_constant: bool,
-    /// That get the next result.
+    /// The number of rows that receive the next result.
     rows: usize,
-    /// Of all results together; `None` on threads that run no queries.
+    /// The reservation for all results so far, or `None` on threads that do not run queries.
     memory: Option<MemoryReservation>,
-    /// Bytes of results that are not in `memory` yet.
+    /// The size of the results that have not been added to `memory` yet.
     uncounted: usize,
 }
 
 impl Counting {
-    /// The arguments of rows for which the condition holds.
+    /// Returns the arguments of the rows that satisfy the condition.
     fn passing<'a>(&self, values: &'a [ArrayRef]) -> Result<Cow<'a, [ArrayRef]>> {
         let Some((condition, arguments)) = values.split_last().filter(|_| self.is_filtered) else {
             return Ok(Cow::Borrowed(values));
@@ -213,7 +217,7 @@ impl Counting {
 impl Accumulator for Counting {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         if self.is_constant {
-            // Then all rows of a partition come at once.
+            // With an unbounded frame, all rows of a window partition arrive in one call.
             self.rows = values.first().map_or(0, |argument| argument.len());
         }
         let passing = self.passing(values)?;
@@ -223,7 +227,7 @@ impl Accumulator for Counting {
     fn evaluate(&mut self) -> Result<ScalarValue> {
         cancellation::check()?;
         let value = self.inner.evaluate()?;
-        // Results are there twice while they become a column.
+        // Results exist twice while they are copied into a column.
         let bytes = value_bytes(&value)?.saturating_mul(2 * self.rows);
         self.uncounted = self.uncounted.saturating_add(bytes);
         if let Some(memory) = &self.memory

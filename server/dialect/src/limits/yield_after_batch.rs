@@ -1,7 +1,7 @@
-//! Operators that can work for long between two batches of their input give way after each batch of their output.
+//! Makes operators that can multiply their input yield to the scheduler between output batches.
 //!
-//! DataFusion makes the leaves of a plan do so; a join may still multiply one batch of its input into millions of rows
-//! without asking for another, and would then neither be cancelled nor let others run.
+//! DataFusion makes only the leaves of a plan yield. A join can turn one input batch into millions of rows without
+//! asking for another. During that time it could not be cancelled, and other queries could not use its thread.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ const GROWING: [&str; 8] = [
     "UnnestExec",
 ];
 
-/// The rule that wraps them.
+/// The physical optimizer rule that wraps these operators in a `CooperativeExec`.
 #[derive(Debug)]
 pub struct Yielding;
 

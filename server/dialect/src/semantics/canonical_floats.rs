@@ -1,6 +1,7 @@
-//! Floats that functions and casts give: one NaN and one zero, like those of arithmetic and of columns.
+//! Normalizes the floats that functions and casts return, so that there is only one NaN and one zero, as in arithmetic
+//! and in stored columns.
 //!
-//! Without this `ceil(-0.5) = 0` would be false, and GROUP BY would find two zeros.
+//! Without this, `ceil(-0.5) = 0` would be false, and GROUP BY would put `0` and `-0` into different groups.
 
 use std::sync::{Arc, LazyLock};
 
@@ -14,7 +15,7 @@ use datafusion::logical_expr::{
 
 use super::checked_arithmetic::{canonical, is_float};
 
-/// A call or cast whose floats may be odd, wrapped; every other expression as it is.
+/// Wraps a call or cast that may return `-0` or a non-canonical NaN. Returns any other expression unchanged.
 pub(super) fn canonical_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let input = match &expr {
         Expr::ScalarFunction(call) if !call.func.inner().is::<CanonicalFloat>() => None,
@@ -30,8 +31,8 @@ pub(super) fn canonical_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr>
         (Some(Ok(ArrowType::Utf8 | ArrowType::LargeUtf8 | ArrowType::Utf8View)), Ok(result)) => {
             is_float(&result)
         }
-        // Other casts give no zero of their own. They stay as they are, so that filters on FLOAT columns still reach the
-        // storage.
+        // Other casts cannot produce a negative zero. They stay unwrapped, so that filters on FLOAT columns can still
+        // be pushed down to storage.
         (Some(Ok(ArrowType::Float64)), Ok(result)) => result == ArrowType::Float32,
         _ => false,
     };
@@ -48,6 +49,7 @@ static CANONICAL_FLOAT: LazyLock<ScalarUDF> = LazyLock::new(|| {
     })
 });
 
+/// The function that replaces `-0` with `0` and every NaN with the canonical NaN.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CanonicalFloat {
     signature: Signature,
@@ -58,7 +60,7 @@ impl ScalarUDFImpl for CanonicalFloat {
         "canonical_float"
     }
 
-    /// That of what is wrapped: other parts of the plan know it by this name.
+    /// Returns the name of the wrapped expression, by which other parts of the plan refer to it.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
         Ok(args[0].schema_name().to_string())
     }

@@ -1,6 +1,4 @@
-//! Where KalamDB's SQL differs from DataFusion's: types of numbers, times and casts, arithmetic that does not wrap, literals of UUID and
-//! EMBEDDING columns, subqueries, lengths of intervals, bounds on memory, and the errors. Each file says what DataFusion
-//! would do instead.
+//! Maps the type names in CAST expressions to Arrow types.
 
 use arrow::datatypes::{DataType as ArrowType, FieldRef, TimeUnit};
 use datafusion::common::Result;
@@ -8,7 +6,7 @@ use datafusion::logical_expr::planner::TypePlanner;
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 use kalam_store::arrow_types;
 
-/// Types of CAST: KalamDB's own where it has one, DataFusion's for the others.
+/// The type planner that uses KalamDB's column types where one exists, and DataFusion's types otherwise.
 #[derive(Debug)]
 pub struct Types;
 

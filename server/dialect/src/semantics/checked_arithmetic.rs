@@ -1,9 +1,12 @@
-//! Integer arithmetic that fails on overflow, floats with one NaN and one zero, and text concatenation that fails before
-//! memory runs out.
+//! Replaces operators with functions that check their results.
 //!
-//! DataFusion's operators wrap round silently. After types are settled, `+`, `-`, `*` and unary minus of integers,
-//! all arithmetic of floats and `||` of texts become calls of the functions here; casts that drop digits, functions that
-//! give floats, functions whose results have to be bounded and intervals that are compared are wrapped likewise.
+//! DataFusion's integer operators wrap around silently. After type coercion, this rule replaces:
+//! - `+`, `-`, `*` and unary minus on integers, so that an overflow is an error;
+//! - all float arithmetic, so that results have only one NaN and one zero;
+//! - `||` on strings, so that it fails before memory runs out.
+//!
+//! The same traversal applies the other rewrites that need final types: rounding casts, normalized float results, size
+//! limits on functions, interval comparisons, and the removal of metadata from compared operands.
 
 use std::sync::{Arc, LazyLock};
 
@@ -28,7 +31,7 @@ use crate::common::preserve_column_names::rewrite_expressions;
 use crate::limits::{VALUES_BYTES_MAX, bounded_call, memory};
 use crate::workarounds::strip_comparison_metadata::untyped;
 
-/// The rule that puts the functions in.
+/// The analyzer rule that performs these replacements.
 #[derive(Debug)]
 pub struct CheckedArithmetic;
 
@@ -76,12 +79,13 @@ fn checked_node(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     rewritten.map_data(LogicalPlan::recompute_schema)
 }
 
-/// An expression outside of a plan.
+/// Applies the same rewrites to an expression that is not part of a plan.
 pub(super) fn checked_expr(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let checked = expr.transform_up(|part| checked(part, schema))?;
     Ok(checked.data)
 }
 
+/// Rewrites one expression whose children have already been rewritten.
 fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
@@ -92,7 +96,7 @@ fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             let Some(operation) = Checked::of(op) else {
                 return kept(left, right);
             };
-            // Columns of outer queries are of no concern here: their types are not in this schema.
+            // The types of outer query columns are not in this schema, so such operations are left unchanged.
             let (Ok(a), Ok(b)) = (left.get_type(schema), right.get_type(schema)) else {
                 return kept(left, right);
             };
@@ -131,7 +135,7 @@ fn checked(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     }
 }
 
-/// A comparison that looks at nothing but the values.
+/// Rewrites a comparison so that it ignores metadata and compares intervals by length.
 fn compared(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     untyped(expr).transform_data(|expr| Ok(measured(expr, schema)))
 }
@@ -140,7 +144,7 @@ fn is_minus_zero(value: &ScalarValue) -> bool {
     matches!(value, ScalarValue::Float64(Some(float)) if *float == 0.0 && float.is_sign_negative())
 }
 
-/// An operation that checks its result.
+/// An operator that has a checked implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Checked {
     Add,
@@ -164,10 +168,11 @@ impl Checked {
         })
     }
 
+    /// Returns whether the operator is replaced when both operands have this type.
     fn takes_both(self, data_type: &ArrowType) -> bool {
         match self {
             Self::Concat => *data_type == ArrowType::Utf8,
-            // DataFusion itself checks what integers are divided by.
+            // DataFusion already rejects an integer division by zero.
             Self::Divide | Self::Remainder => is_float(data_type),
             Self::Add | Self::Subtract | Self::Multiply => {
                 data_type.is_integer() || is_float(data_type)
@@ -197,6 +202,7 @@ impl Checked {
     }
 }
 
+/// The scalar function that implements a [`CheckedOperator`].
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CheckedFunction {
     operation: Checked,
@@ -258,7 +264,7 @@ pub(super) fn is_float(data_type: &ArrowType) -> bool {
     matches!(data_type, ArrowType::Float32 | ArrowType::Float64)
 }
 
-/// One NaN and one zero, so that floats compare, group and sort alike however they came about.
+/// Replaces `-0` with `0` and every NaN with the canonical NaN, so that equal floats compare, group and sort alike.
 pub(super) fn canonical(array: ArrayRef) -> ArrayRef {
     macro_rules! canonical {
         ($type:ty, $native:ty) => {{
@@ -285,6 +291,7 @@ pub(super) fn canonical(array: ArrayRef) -> ArrayRef {
     }
 }
 
+/// An Arrow arithmetic kernel.
 type Kernel = fn(
     &dyn arrow::array::Datum,
     &dyn arrow::array::Datum,
@@ -302,7 +309,7 @@ fn on_columns(args: &[ColumnarValue], kernel: Kernel) -> Result<ArrayRef> {
 }
 
 fn concat(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
-    // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+    // The optimizer probes predicates with all-NULL columns of type `Null`, so the arguments must be cast.
     let text = |arg: &ColumnarValue| {
         Ok::<_, DataFusionError>(cast(&arg.to_array(rows)?, &ArrowType::Utf8)?)
     };
@@ -310,7 +317,7 @@ fn concat(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
     let (a, b) = (a.as_string::<i32>(), b.as_string::<i32>());
     let bytes = a.value_data().len() + b.value_data().len();
     if bytes > VALUES_BYTES_MAX {
-        return exec_err!("|| gives more than {VALUES_BYTES_MAX} bytes");
+        return exec_err!("|| returns more than {VALUES_BYTES_MAX} bytes");
     }
     let mut joined = StringBuilder::with_capacity(rows, bytes);
     for row in 0..rows {

@@ -1,4 +1,6 @@
-//! Functions: DataFusion's, those of KalamDB, and bounds on what a single call may produce.
+//! The SQL functions: DataFusion's built-in ones, our replacements for some of them, and KalamDB's own.
+//!
+//! Functions that depend on the caller or the clock, such as `NOW()`, are defined in `kalam-query`.
 
 mod checked_sum;
 pub(crate) mod date_time;
@@ -22,10 +24,10 @@ use crate::limits::function_result_size;
 use json_operators::JsonOperators;
 use kernel::Kernel as _;
 
-/// Functions of DataFusion that tell about the server or read from files.
+/// DataFusion functions that are not offered, because they reveal details of the server or refer to files.
 const LEFT_OUT: [&str; 3] = ["version", "input_file_name", "file_row_index"];
 
-/// The functions that are the same in every statement.
+/// Returns the scalar functions that are the same for every statement, with their size limits applied.
 pub fn all() -> Vec<Arc<ScalarUDF>> {
     let own = [
         floats::Float8.function(),
@@ -47,7 +49,7 @@ pub fn all() -> Vec<Arc<ScalarUDF>> {
         .collect()
 }
 
-/// The aggregate functions.
+/// Returns the aggregate functions.
 pub fn aggregates() -> Vec<Arc<AggregateUDF>> {
     SessionStateDefaults::default_aggregate_functions()
         .into_iter()
@@ -55,7 +57,7 @@ pub fn aggregates() -> Vec<Arc<AggregateUDF>> {
         .collect()
 }
 
-/// Returns the planners of operators and literals.
+/// Returns DataFusion's expression planners, followed by ours for the JSON, vector and decimal operators.
 pub fn expr_planners() -> Vec<Arc<dyn ExprPlanner>> {
     let mut planners = SessionStateDefaults::default_expr_planners();
     planners.push(Arc::new(JsonOperators));

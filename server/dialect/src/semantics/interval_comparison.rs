@@ -1,7 +1,8 @@
-//! Intervals that are compared by how long they are.
+//! Compares intervals by their length.
 //!
-//! DataFusion looks at months, then at days, then at the rest: 300 hours would be less than a day, and
-//! `now() - created_at > INTERVAL '1 day'` never true. Here a day has 24 hours and a month 30 days, as in PostgreSQL.
+//! DataFusion compares months first, then days, then nanoseconds. 300 hours would be less than one day, and
+//! `now() - created_at > INTERVAL '1 day'` would never be true. Here, as in PostgreSQL, a day has 24 hours and a month
+//! has 30 days.
 
 use std::sync::{Arc, LazyLock};
 
@@ -21,7 +22,7 @@ use datafusion::logical_expr::{
 use super::functions::date_time::INTERVAL;
 use crate::common::plan_inspection::compares;
 
-/// A comparison of intervals as one of their lengths; every other expression as it is.
+/// Rewrites a comparison of intervals into a comparison of their lengths. Returns any other expression unchanged.
 pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let mut operands: Vec<&mut Expr> = match &mut expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(*op) => vec![left, right],
@@ -35,7 +36,7 @@ pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
         }
         _ => return Transformed::no(expr),
     };
-    // Types are settled: all operands have the same one.
+    // After type coercion, all operands have the same type.
     let is_interval = operands[0]
         .get_type(schema)
         .is_ok_and(|own| matches!(own, ArrowType::Interval(_)));
@@ -48,7 +49,7 @@ pub(super) fn measured(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     Transformed::new_transformed(expr, is_interval)
 }
 
-/// Whether the comparison of constants may be one of intervals.
+/// Returns whether a literal is an interval.
 pub(super) const fn is_interval(value: &ScalarValue) -> bool {
     matches!(value, ScalarValue::IntervalMonthDayNano(_))
 }
@@ -59,7 +60,7 @@ static LENGTH: LazyLock<ScalarUDF> = LazyLock::new(|| {
     })
 });
 
-/// How long an interval is, in nanoseconds.
+/// The function that returns the length of an interval in nanoseconds.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Length {
     signature: Signature,
@@ -94,7 +95,7 @@ impl ScalarUDFImpl for Length {
 }
 
 fn lengths(intervals: &ArrayRef) -> Result<ArrayRef> {
-    // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+    // The optimizer probes predicates with all-NULL columns of type `Null`, so the argument must be cast.
     let intervals = cast(intervals, &INTERVAL)?;
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
     let lengths: Decimal128Array = intervals.unary(nanoseconds);

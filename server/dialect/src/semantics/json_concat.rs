@@ -1,4 +1,5 @@
-//! `||` between JSON values, which DataFusion would join as text. The rules are those of `kalam_sql` for expressions without the planner.
+//! The operator `||` on JSON values, which DataFusion would concatenate as strings. It follows the rules that
+//! `kalam_sql` applies to expressions that run without the planner.
 
 use std::mem::take;
 
@@ -13,8 +14,8 @@ use super::numeric_casts::Failure;
 use super::uuid_json_casts::checked_text;
 use crate::common::wire_types::wire_type;
 
-/// The call that replaces `binary`, if that concatenates JSON. One operand must have that type; the other may be a literal or a bound
-/// parameter that holds an object or array.
+/// Returns the call that replaces `binary`, if `binary` concatenates JSON. One operand must have the type JSON. The
+/// other may also be a literal or a bound parameter that holds an object or an array.
 pub(super) fn json_concat(binary: &mut BinaryExpr, schema: &DFSchema) -> Option<Expr> {
     if binary.op != Operator::StringConcat {
         return None;
@@ -34,7 +35,7 @@ pub(super) fn json_concat(binary: &mut BinaryExpr, schema: &DFSchema) -> Option<
 }
 
 fn is_json(expr: &Expr, schema: &DFSchema) -> bool {
-    // Operators never return JSON, and a long chain of them is slow to ask for its type.
+    // Operators never return JSON, and computing the type of a long chain of operators is slow.
     !matches!(expr, Expr::BinaryExpr(_) | Expr::Literal(..))
         && expr
             .to_field(schema)
@@ -51,6 +52,7 @@ fn is_container(expr: &Expr) -> bool {
     text.is_some_and(kalam_sql::is_json_container)
 }
 
+/// The function that merges two JSON values.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct JsonConcat;
 

@@ -1,8 +1,11 @@
-//! Casts of numbers that round.
+//! Numeric casts that round as PostgreSQL does.
 //!
-//! Arrow cuts the fraction off for an integer, and goes between floats and decimals by a multiplication that is itself
-//! rounded. DataFusion also takes a cast off a column that is compared with a constant and casts the constant instead,
-//! although `CAST(1.4 AS BIGINT) = 1` is true and `1.4 = 1.000` is not. As calls, such casts stay where they are.
+//! Arrow truncates the fraction when it casts to an integer, and it converts between floats and decimals with an
+//! inexact multiplication.
+//!
+//! DataFusion also removes a cast from a column that is compared with a constant, and casts the constant instead. That
+//! is wrong for a cast that rounds: `CAST(1.4 AS BIGINT) = 1` is true, but `1.4 = 1.000` is not. The optimizer leaves
+//! function calls in place, so these casts become calls.
 
 use std::fmt::{Display, LowerExp};
 use std::sync::Arc;
@@ -24,7 +27,7 @@ use super::functions::decimal_arithmetic::{decimal_of, decimal_type, digits_of};
 use super::functions::floats::RoundToEven;
 use super::functions::kernel::{Kernel, converted, own_error};
 
-/// A cast that may round as a call; every other expression as it is.
+/// Replaces a cast that may round with a function call. Returns any other expression unchanged.
 pub(super) fn cast_as_call(expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let (input, target, failure) = match &expr {
         Expr::Cast(cast) => (&cast.expr, cast.field.data_type(), Failure::Error),
@@ -51,15 +54,16 @@ fn rounds(from: &ArrowType, to: &ArrowType) -> bool {
     }
 }
 
-/// What becomes of a value that the new type cannot hold.
+/// The outcome for a value that the target type cannot hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Failure {
-    /// CAST.
+    /// An error, as for CAST.
     Error,
-    /// TRY_CAST.
+    /// NULL, as for TRY_CAST.
     Null,
 }
 
+/// The function that replaces a cast that may round.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct RoundingCast {
     target: ArrowType,

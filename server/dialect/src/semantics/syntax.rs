@@ -1,10 +1,13 @@
-//! Syntax trees made ready for planning: names that the planner needs, or reads otherwise than SQL means them.
+//! Rewrites the syntax tree of a query before DataFusion plans it.
 //!
-//! Tables show `_seq` only to statements that name it. In these, every wildcard that would take it in from a table gets
-//! an EXCLUDE; one over several tables becomes one wildcard per table. A subquery that selects `_seq` by name offers it
-//! like any other column.
+//! This file runs the rewrites that concern names:
+//! - Subqueries and result columns without a name get one.
+//! - A table exposes the hidden column `_seq` only to statements that mention it. In such a statement, every wildcard
+//!   over a table gets an `EXCLUDE`, and a wildcard over several tables becomes one wildcard per table. A subquery that
+//!   selects `_seq` by name exposes it like any other column.
+//! - In a USING or NATURAL join, the name of a join column refers to the merged column of both tables.
 //!
-//! Where tables are joined by the names of columns, these names stand for both tables.
+//! [`ignored_clauses`] and [`operators`] are separate passes that run afterwards.
 
 mod cte_scopes;
 mod expression_builders;
@@ -32,26 +35,27 @@ use cte_scopes::Scopes;
 use from_clause::{FromReader, joins_by_name};
 use generated_names::name_subqueries;
 
-/// Whether a table shows its `_seq` column. It does so in statements that name it, whose wildcards then leave it out.
+/// Whether a table exposes its `_seq` column. It does so only in statements that mention `_seq`, and their wildcards
+/// then exclude it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeqColumn {
     Hidden,
     Offered,
 }
 
-/// What is known of tables and views by their names.
+/// The information about tables and views that the syntax rewrites need.
 pub trait Relations {
     /// The error of a failed lookup, which [`prepare`] passes on to its caller.
     type Error: From<Error>;
 
-    /// Whether `name` means a table, which has `_seq`.
+    /// Returns whether `name` refers to a table that has a `_seq` column.
     fn has_seq(&self, name: &ObjectName) -> bool;
 
-    /// The columns that `*` shows. `None` if the name cannot mean anything, which the planner says.
+    /// Returns the columns that `*` expands to, or `None` if the name is malformed, which DataFusion reports later.
     fn columns(&self, name: &ObjectName) -> Result<Option<Vec<String>>, Self::Error>;
 }
 
-/// Makes `query` ready.
+/// Applies the name rewrites to `query`, and returns whether its tables must expose `_seq`.
 pub fn prepare<R: Relations>(
     mut query: Query,
     relations: &R,
@@ -75,7 +79,7 @@ pub fn prepare<R: Relations>(
     }
 }
 
-/// Rewrites each SELECT, those inside of others first.
+/// The visitor that rewrites each SELECT, innermost first.
 struct Selects<'a, R> {
     relations: &'a R,
     scopes: Scopes,
@@ -164,7 +168,7 @@ fn is_seq(ident: &Ident) -> bool {
     folded(ident) == SEQ_COLUMN
 }
 
-/// Parameters that a query uses: the largest position.
+/// Returns the number of parameters of a query, which is the highest `$n` in it.
 pub fn parameters(query: &Query) -> Result<usize, Error> {
     struct Parameters(Result<usize, Error>);
     impl Visitor for Parameters {
@@ -181,7 +185,7 @@ pub fn parameters(query: &Query) -> Result<usize, Error> {
                 (Some(position), Ok(largest)) if position > 0 => *largest = position.max(*largest),
                 _ => {
                     self.0 = Err(Error::Plan {
-                        message: format!("`{name}` is not a parameter: write $1, $2, …"),
+                        message: format!("`{name}` is not a valid parameter: use $1, $2, …"),
                     });
                     return ControlFlow::Break(());
                 }

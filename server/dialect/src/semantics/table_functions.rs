@@ -1,4 +1,7 @@
-//! Functions after FROM. DataFusion's take constants only, and times only in nanoseconds.
+//! Table functions in FROM, such as `generate_series`.
+//!
+//! DataFusion's versions accept only literals, and only nanosecond timestamps. This module evaluates the arguments
+//! first and converts timestamps.
 
 use std::sync::Arc;
 
@@ -18,10 +21,10 @@ use super::functions::generate_series::SeriesValues;
 use super::functions::kernel::Kernel as _;
 use super::type_resolution::settle_constant;
 
-/// The only column of a series.
+/// The name of the only column of a series.
 const VALUE: &str = "value";
 
-/// The rows of a call.
+/// Returns the table that a call of a table function produces.
 pub fn table_function(
     name: &str,
     args: Vec<Expr>,
@@ -53,7 +56,7 @@ pub fn table_function(
     };
     let nanos = ArrowType::Timestamp(TimeUnit::Nanosecond, None);
     let rows = match (start.cast_to(&nanos), stop.cast_to(&nanos)) {
-        // Beyond the years that nanoseconds reach, the series is made at once and so has a greatest length.
+        // Outside the range of nanosecond timestamps, the series is materialized as one list, which limits its length.
         (Err(_), _) | (_, Err(_)) if name == "generate_series" => {
             let values = SeriesValues.call(args.clone()).alias(VALUE);
             LogicalPlanBuilder::empty(true)
@@ -69,6 +72,7 @@ pub fn table_function(
     Ok(Arc::new(ViewTable::new(rows.build()?, None)))
 }
 
+/// Evaluates constant argument expressions to literals.
 fn constants(args: Vec<Expr>, state: &SessionState) -> Result<Vec<Expr>> {
     let context = SimplifyContext::builder()
         .with_config_options(Arc::clone(state.config_options()))

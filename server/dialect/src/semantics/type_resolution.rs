@@ -1,8 +1,13 @@
-//! Types of numbers and times as PostgreSQL has them, settled from the leaves of a plan upwards once its parameters are
-//! bound. DataFusion's own coercion follows and finds little left to do.
+//! Resolves the types of numeric and temporal expressions as PostgreSQL does.
 //!
-//! It would make a decimal of a DOUBLE that meets one, a date of a number, nanoseconds of times that meet, and a date of a
-//! date plus three hours. The rules here are those of `kalam_sql` for expressions without the planner.
+//! The pass runs bottom-up over a plan whose parameters are bound. DataFusion's own type coercion runs afterwards and
+//! finds little left to do. On its own, it would:
+//! - convert a DOUBLE to a decimal when the two are combined;
+//! - convert a number to a date;
+//! - convert timestamps to nanoseconds when they are combined;
+//! - return a date for a date plus three hours.
+//!
+//! The rules are the same that `kalam_sql` applies to expressions that run without the planner.
 
 mod common_types;
 mod expressions;
@@ -23,15 +28,17 @@ use common_types::{Meeting, meet};
 use expressions::{Scope, is_condition};
 use operand::{Operand, Origin};
 
-/// Who gets the rows of a query.
+/// The consumer of a query's rows, which determines the type of computed decimals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Receiver {
-    /// Gets decimals that come from literals and integers alone as DOUBLE, which is a number in JSON.
+    /// A client. Decimals that are computed only from literals and integers are returned as DOUBLE, which is a number
+    /// in JSON.
     Client,
-    /// INSERT or UPDATE, which get every digit.
+    /// An INSERT or UPDATE, which receives every digit.
     Statement,
 }
 
+/// Resolves the types of all expressions in `plan`.
 pub fn settle_types(plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan> {
     let settled = Walk::default().node(plan)?;
     Ok(match receiver {
@@ -40,27 +47,28 @@ pub fn settle_types(plan: LogicalPlan, receiver: Receiver) -> Result<LogicalPlan
     })
 }
 
-/// An expression outside of a plan.
+/// Resolves the types of an expression that is not part of a plan.
 pub(super) fn settle_constant(expr: Expr) -> Result<Expr> {
     Ok(Scope::new(DFSchema::empty(), &[]).settle(expr)?.0)
 }
 
-/// A plan whose types are settled.
+/// A plan whose types are resolved.
 struct Settled {
     plan: LogicalPlan,
-    /// One for each column.
+    /// The origin of each output column.
     origins: Vec<Origin>,
 }
 
-/// The columns of an input.
+/// The columns of one input of a plan node.
 struct Input {
     schema: DFSchemaRef,
     origins: Vec<Origin>,
 }
 
+/// The state of the traversal of a plan.
 #[derive(Default)]
 struct Walk {
-    /// What a column can mean: the inputs of the current node last, those of the queries around it before.
+    /// The inputs that a column can refer to: those of the enclosing queries first, and those of the current node last.
     inputs: Vec<Input>,
 }
 
@@ -79,7 +87,7 @@ impl Walk {
         }
     }
 
-    /// `outer` inputs belong to the nodes around this one.
+    /// Resolves a node that needs no special handling. The first `outer` inputs belong to the enclosing nodes.
     fn plain_node(&mut self, plan: LogicalPlan, outer: usize) -> Result<Settled> {
         let plan = plan.map_children(|child| {
             let Settled { plan, origins } = self.node(child)?;
@@ -112,7 +120,7 @@ impl Walk {
         Ok(Settled { plan, origins })
     }
 
-    /// The node with its subqueries settled, and what its expressions can name.
+    /// Resolves the subqueries of a node, and returns the node with the scope of its expressions.
     fn scope_of(&mut self, plan: LogicalPlan) -> Result<(LogicalPlan, Scope<'_>)> {
         let mut subqueries = Vec::new();
         let plan = plan.map_subqueries(|subquery| {
@@ -133,7 +141,8 @@ impl Walk {
         ))
     }
 
-    /// The columns of USING, INTERSECT and EXCEPT, which may have the same names on both sides.
+    /// Unifies the types of the join keys of USING, INTERSECT and EXCEPT. The keys may have the same names on both
+    /// sides.
     fn join_keys(&self, join: &mut Join, outer: usize) -> Result<()> {
         let scopes = [outer, outer + 1].map(|at| {
             Scope::new(
@@ -155,7 +164,8 @@ impl Walk {
     }
 }
 
-/// A column is one that the node has `computed`, or the one in the same place of its inputs.
+/// Returns the origin of each output column. A column is either `computed` by the node or passed through from the same
+/// position of its inputs.
 fn origins_of(
     plan: &LogicalPlan,
     inputs: &[Input],

@@ -1,6 +1,8 @@
-//! Text beside UUID and EMBEDDING columns, brought into the form of the column.
+//! Normalizes string literals that are compared or combined with UUID and EMBEDDING columns.
 //!
-//! UUIDs are lower-case text to DataFusion: without this, a comparison with an upper-case UUID would quietly be false.
+//! DataFusion sees a UUID as a lower-case string. Without this pass, a comparison with an upper-case UUID would
+//! silently be false. The pass also replaces casts to UUID, JSON and EMBEDDING with functions that validate their
+//! input.
 
 use arrow::datatypes::Field as ArrowField;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
@@ -23,13 +25,13 @@ use crate::common::preserve_column_names::rewrite_expressions;
 use crate::common::scalar_values::embedding_scalar;
 use crate::common::wire_types::wire_type;
 
-/// Functions that give one of their operands.
+/// Functions that return one of their arguments.
 pub const CHOOSE: [&str; 5] = ["coalesce", "nullif", "nvl", "greatest", "least"];
 
-/// Characters of a malformed text that an error shows.
+/// The maximum number of characters of a malformed string that an error quotes.
 const SHOWN_CHARS_MAX: usize = 60;
 
-/// Rewrites the literals of a plan whose types are not settled yet.
+/// Rewrites the literals of a plan whose types are not resolved yet.
 pub fn own_literals(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.transform_up_with_subqueries(rewrite_node)?.data)
 }
@@ -129,19 +131,20 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     }
 }
 
-/// Whether a cast to the type of `target` has to be one of ours.
+/// Returns whether a cast to the type of `target` must be replaced by a validating function.
 fn takes_any_text(expr: &Expr, target: &ArrowField, schema: &DFSchema) -> bool {
     let target = wire_type(target);
     matches!(target, DataType::Uuid | DataType::Json) && own_type(expr, schema) != Some(target)
 }
 
-/// The error that an evaluation without planner gives.
+/// Returns the same error that evaluation without the planner returns for a malformed value.
 pub(super) fn invalid(text: &str, data_type: DataType) -> DataFusionError {
     let shown = text.chars().take(SHOWN_CHARS_MAX).collect();
     own_error(kalam_sql::Error::InvalidValue { shown, data_type })
 }
 
-/// Brings the literals among expressions of which one is chosen into the form of the others.
+/// Normalizes the literals among alternatives, such as the arguments of `coalesce`, to the type of the other
+/// alternatives.
 fn fit_among(operands: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
     let typed = operands
         .iter()
@@ -159,12 +162,12 @@ fn fit_among(operands: &mut [&mut Expr], schema: &DFSchema) -> Result<bool> {
     Ok(changed)
 }
 
-/// Whether text has to be brought into another form to stand for a value of the type.
+/// Returns whether a string must be normalized to represent a value of this type.
 fn has_own_form(data_type: DataType) -> bool {
     matches!(data_type, DataType::Uuid | DataType::Embedding(_))
 }
 
-/// `IN` with items that are no literals, as comparisons: DataFusion forgets that one of them is NULL.
+/// Rewrites an `IN` list with non-literal items into comparisons, because DataFusion can overlook that an item is NULL.
 fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
     let any = list
         .into_iter()
@@ -174,7 +177,7 @@ fn one_of(expr: &Expr, list: Vec<Expr>, negated: bool) -> Expr {
     if negated { !any } else { any }
 }
 
-/// Brings the literal `expr` into the form of `beside`; says whether it did.
+/// Normalizes the literal `expr` to the type of `beside`, and returns whether it did.
 fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
     let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr else {
         return Ok(false);
@@ -196,9 +199,10 @@ fn fit(expr: &mut Expr, beside: &Expr, schema: &DFSchema) -> Result<bool> {
     Ok(true)
 }
 
-/// The type of a column, if `expr` gives values of one, perhaps renamed or beside others.
+/// Returns the KalamDB type of `expr` if it returns the values of a column, possibly through an alias or as one of
+/// several alternatives.
 fn own_type(expr: &Expr, schema: &DFSchema) -> Option<DataType> {
-    // What these give is that of their operands, but their fields do not say so.
+    // These expressions have the type of their operands, but their fields lack the metadata.
     let among = |operands: &mut dyn Iterator<Item = &Expr>| {
         operands
             .filter_map(|operand| own_type(operand, schema))

@@ -1,4 +1,4 @@
-//! Casts to UUID and JSON. Both are text to DataFusion, which would take any text for one.
+//! Validating casts to UUID and JSON. DataFusion sees both types as strings and would accept any string.
 
 use std::sync::Arc;
 
@@ -19,9 +19,10 @@ use super::functions::kernel::own_error;
 use super::numeric_casts::Failure;
 use super::uuid_embedding_literals::invalid;
 
-/// `expr` as text that is of the type `target`: UUIDs in the form in which they are stored, JSON as it is.
+/// Returns `expr` validated as a value of type `target`. UUIDs are normalized to their stored form, and JSON is left
+/// unchanged.
 pub(super) fn checked_text(expr: Expr, target: DataType, failure: Failure) -> Expr {
-    // A comparison has to see that it is a constant.
+    // A valid literal stays a literal, so that a comparison can recognize it as a constant.
     if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr
         && target == DataType::Uuid
         && let Ok(uuid) = uuid(text)
@@ -37,6 +38,7 @@ pub(super) fn checked_text(expr: Expr, target: DataType, failure: Failure) -> Ex
     ScalarUDF::new_from_impl(function).call(vec![expr])
 }
 
+/// The function that implements these casts.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct TextCast {
     target: DataType,
@@ -46,7 +48,7 @@ struct TextCast {
 
 impl TextCast {
     fn converted(&self, texts: &ArrayRef) -> Result<ArrayRef> {
-        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        // The optimizer probes predicates with all-NULL columns of type `Null`, so the argument must be cast.
         let texts = cast(texts, &ArrowType::Utf8)?;
         let strings = texts.as_string::<i32>();
         if self.target == DataType::Uuid {

@@ -1,7 +1,11 @@
-//! Both parts of a recursive query say the same of their columns.
+//! Gives both terms of a recursive CTE the same field metadata.
 //!
-//! DataFusion 55 refuses parts whose columns differ in their metadata. KalamDB keeps there what Arrow has no type for: a
-//! column of a table has some, and what is computed from it has none.
+//! KalamDB records column types in field metadata, so a table column has metadata and a value computed from it has
+//! none. DataFusion 55 rejects terms whose metadata differs:
+//! `WITH RECURSIVE r AS (SELECT id FROM t UNION ALL SELECT id + 1 FROM r WHERE id < 3) SELECT * FROM r` fails with
+//! "field metadata differs".
+//!
+//! No upstream issue is known.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,6 +20,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, Projection};
 /// The metadata of each column.
 type Described = Vec<HashMap<String, String>>;
 
+/// Aligns the metadata of every recursive CTE in `plan`.
 pub fn agreeing_recursion(plan: LogicalPlan) -> Result<LogicalPlan> {
     let changed = plan.transform_up_with_subqueries(|node| match node {
         LogicalPlan::RecursiveQuery(query) => agreeing(query),
@@ -59,7 +64,7 @@ fn has(schema: &DFSchema, described: &Described) -> bool {
     fields.map(|field| field.metadata()).eq(described)
 }
 
-/// The same plan, whose columns have that metadata.
+/// Returns `plan` with the given metadata on its columns.
 fn described(plan: Arc<LogicalPlan>, all: &Described) -> Result<Arc<LogicalPlan>> {
     if has(plan.schema(), all) {
         return Ok(plan);

@@ -1,7 +1,13 @@
-//! `EXCEPT ALL` and `INTERSECT ALL`, which count how often a row comes.
+//! Makes `EXCEPT ALL` and `INTERSECT ALL` count duplicate rows.
 //!
-//! DataFusion 55 joins the two sides and so removes or keeps all copies of a row at once. With the copies numbered on each
-//! side, the first of one meets the first of the other.
+//! DataFusion 55 plans them as anti and semi joins, which remove or keep all copies of a row together.
+//! `SELECT * FROM (VALUES (1), (1)) EXCEPT ALL SELECT 1` returns no rows instead of one, and the same query with
+//! `INTERSECT ALL` returns two rows instead of one.
+//!
+//! This pass numbers the copies of each row on both sides and adds the number to the join key.
+//!
+//! Upstream: <https://github.com/apache/datafusion/issues/12955> and
+//! <https://github.com/apache/datafusion/issues/12956>
 
 use std::sync::Arc;
 
@@ -12,6 +18,7 @@ use datafusion::logical_expr::{
     Distinct, Expr, ExprFunctionExt as _, Join, LogicalPlan, LogicalPlanBuilder,
 };
 
+/// Rewrites every `EXCEPT ALL` and `INTERSECT ALL` in `plan`.
 pub fn counted_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
     let plan = plan.transform_up_with_subqueries(|node| match node {
         LogicalPlan::Join(join) if keeps_copies(&join) => numbered(join).map(Transformed::yes),
@@ -20,7 +27,7 @@ pub fn counted_copies(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
-/// Whether the join is one of these. No join that is written as one takes NULLs for equal.
+/// Returns whether the join implements one of these operations. A join that the user wrote never treats NULLs as equal.
 fn keeps_copies(join: &Join) -> bool {
     matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti)
         && join.null_equality == NullEquality::NullEqualsNull
@@ -57,7 +64,8 @@ fn numbered(join: Join) -> Result<LogicalPlan> {
         .build()
 }
 
-/// The rows with a column of that name, which counts from 1 among those that are `equal`.
+/// Adds a column `name` that numbers the rows from 1 within each group of `equal` values. Returns the plan and that
+/// column.
 pub(super) fn with_number(
     rows: Arc<LogicalPlan>,
     equal: Vec<Expr>,

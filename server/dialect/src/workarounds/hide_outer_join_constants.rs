@@ -1,7 +1,10 @@
-//! What is constant before an outer join is not behind it: rows without a partner have NULL on the optional side.
+//! Stops DataFusion from treating a column of the nullable side of an outer join as constant.
 //!
-//! DataFusion forgets that, and then neither sorts nor groups by such columns. So joins do not get to know what is
-//! constant on that side.
+//! A column that is constant before the join is NULL in unmatched rows after it. DataFusion 55 still considers it
+//! constant, and skips sorting or grouping by it:
+//! `SELECT u.b FROM t LEFT JOIN u ON u.t_id = t.id AND u.b = 20 ORDER BY u.b NULLS FIRST` returns 20 before the NULLs.
+//!
+//! This rule hides the constants of the nullable side from the join. No upstream issue is known.
 
 use std::sync::Arc;
 
@@ -21,6 +24,7 @@ use datafusion::physical_plan::{
     PlanProperties, ReplaceChildrenOptions, StatisticsArgs, replace_children_if_necessary,
 };
 
+/// The physical optimizer rule that wraps each nullable join input that has constants.
 #[derive(Debug)]
 pub(crate) struct OptionalSides;
 
@@ -61,7 +65,7 @@ impl PhysicalOptimizerRule for OptionalSides {
     }
 }
 
-/// Gives the rows of its input and says all about them but what is constant.
+/// An operator that passes its input through and reports all of its properties except the constants.
 #[derive(Clone, Debug)]
 struct OptionalExec {
     input: Arc<dyn ExecutionPlan>,
@@ -74,7 +78,7 @@ impl OptionalExec {
         let orderings = known.oeq_class().iter().cloned();
         let mut equivalence = EquivalenceProperties::new_with_orderings(input.schema(), orderings);
         for equal in known.eq_group().iter() {
-            // What equals a literal is constant.
+            // An expression that equals a literal is constant, so only equalities between columns are kept.
             let mut columns = equal.iter().filter(|expr| expr.is::<Column>());
             let Some(first) = columns.next() else {
                 continue;

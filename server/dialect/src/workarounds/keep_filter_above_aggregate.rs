@@ -1,6 +1,10 @@
-//! A filter stays above an aggregate that gives a row even for no rows.
+//! Stops DataFusion from pushing a filter below an aggregate without GROUP BY, which returns a row even for empty
+//! input. The same applies to grouping sets.
 //!
-//! DataFusion lets conditions that name no column slip below it: `count(*) … HAVING false` would be 0 and not no row.
+//! DataFusion 55 pushes down any predicate that refers to no column:
+//! `SELECT count(*) FROM t HAVING (SELECT max(id) FROM u) > 5` returns a row with 0 instead of no rows.
+//!
+//! No upstream issue is known.
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
@@ -8,7 +12,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
-/// DataFusion's rule for all other filters.
+/// Runs DataFusion's filter pushdown on any node other than a filter above such an aggregate.
 pub(crate) fn push_down(
     rule: &PushDownFilter,
     plan: LogicalPlan,

@@ -1,9 +1,14 @@
-//! Keeps DataFusion's expression simplifier from losing NULL when it merges conditions on one column.
+//! Stops DataFusion's expression simplifier from losing NULL when it merges conditions on one column.
 //!
-//! The simplifier treats two IN lists that meet in an AND or OR as plain sets (apache/datafusion#24258). It turns
-//! `a IN (1, 2) AND a NOT IN (3, NULL)` into `a IN (1, 2)`, and `a IN (1, 2) AND a IN (3, 4)` into FALSE even where `a` is NULL.
-//! It also builds such lists itself, from OR, CASE, `= ANY` and regular expressions, and its rules cannot be switched off one by one.
-//! So while it runs, every operand that could become a list is wrapped in a barrier, which no rule looks through.
+//! DataFusion 55 treats two IN lists that are combined by AND or OR as plain sets:
+//! - `SELECT a FROM t WHERE a IN (1, 2) AND a NOT IN (3, NULL)` returns 1 and 2 instead of no rows.
+//! - `SELECT a IN (1, 2) AND a IN (3, 4) FROM t` returns FALSE instead of NULL where `a` is NULL.
+//!
+//! The simplifier also builds such lists itself, from OR, CASE, `= ANY` and regular expressions, and its rules cannot
+//! be disabled individually. While it runs, every operand that could become a list is therefore wrapped in a barrier
+//! that no rule looks through.
+//!
+//! Upstream: <https://github.com/apache/datafusion/pull/24258>
 
 use std::mem::{swap, take};
 
@@ -48,7 +53,7 @@ fn needs_barriers(plan: &LogicalPlan) -> Result<bool> {
     Ok(visited == TreeNodeRecursion::Stop)
 }
 
-/// The simplifier rewrites a boolean CASE to AND and OR.
+/// Returns whether `expr` is AND, OR or CASE. The simplifier rewrites a boolean CASE to AND and OR.
 fn combines_conditions(expr: &Expr) -> bool {
     matches!(expr, Expr::Case(_)) || matches!(operator(expr), Some(Operator::And | Operator::Or))
 }
@@ -64,7 +69,8 @@ fn operator(expr: &Expr) -> Option<Operator> {
 fn add_barriers(expr: Expr) -> Result<Transformed<Expr>> {
     use Operator::{And, Eq, NotEq, Or};
     let expr = push_down_not(expr);
-    // Chains stay open, so that `a = 1 OR a = 2` still becomes a list and common factors are still found.
+    // Chains of AND and OR get no barrier inside, so that `a = 1 OR a = 2` still becomes a list and common factors are
+    // still found.
     let open: &[Operator] = match operator(&expr.data) {
         Some(And) => &[And],
         Some(Or) => &[And, Or],
@@ -141,8 +147,11 @@ fn remove_barriers(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     })
 }
 
-/// Rewrites `1 < a` to `a > 1`. Filter pushdown merges comparisons of one column and relies on that form: it takes
-/// `1 = a AND a = 1` for a contradiction. The simplifier does not establish it in joins, nor for constants that it has just computed.
+/// Rewrites `1 < a` to `a > 1`.
+///
+/// Filter pushdown merges comparisons of one column and relies on that form: it takes `1 = a AND a = 1` for a
+/// contradiction. The simplifier does not establish the form in joins, nor for constants that it has just computed, so
+/// `SELECT a FROM t WHERE 0 + 1 = a AND a = 1` returns no rows.
 fn put_literals_last(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     if !matches!(plan, LogicalPlan::Filter(_) | LogicalPlan::Join(_)) {
         return Ok(Transformed::no(plan));
@@ -164,7 +173,7 @@ fn put_literals_last(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     })
 }
 
-/// The identity function.
+/// An identity function that is opaque to the simplifier.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Barrier(Signature);
 
@@ -191,7 +200,7 @@ impl ScalarUDFImpl for Barrier {
         Ok(FieldRef::clone(&args.arg_fields[0]))
     }
 
-    /// A constant needs no barrier, and may decide the condition around it.
+    /// Removes the barrier around a constant, which needs none and may decide the enclosing condition.
     fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
         Ok(match args[0] {
             Expr::Literal(..) => ExprSimplifyResult::Simplified(args.swap_remove(0)),

@@ -1,5 +1,10 @@
-//! `lead` and `lag` with IGNORE NULLS. Row by row, DataFusion 55 loses count of the values that it has passed; given a
-//! whole partition it is right.
+//! Evaluates `lead` and `lag` with IGNORE NULLS over whole window partitions.
+//!
+//! DataFusion 55 miscounts the non-NULL values when it evaluates them row by row. Over the values 10, 20, 30, 40, NULL,
+//! NULL, 70, 80, NULL, `lead(v, 2) IGNORE NULLS OVER (ORDER BY id)` returns NULL instead of 70 for the third row. Its
+//! evaluation of a whole partition is correct.
+//!
+//! Upstream: <https://github.com/apache/datafusion/issues/25471>
 
 use std::sync::Arc;
 
@@ -12,13 +17,14 @@ use datafusion::logical_expr::function::{
 use datafusion::logical_expr::{PartitionEvaluator, Signature, WindowUDF, WindowUDFImpl};
 use datafusion::physical_expr::PhysicalExpr;
 
-/// The same function, which is given whole partitions.
+/// Wraps `function` so that DataFusion always passes it whole partitions.
 pub(crate) fn over_whole_partitions(function: &Arc<WindowUDF>) -> Arc<WindowUDF> {
     Arc::new(WindowUDF::new_from_impl(WholePartitions(Arc::clone(
         function,
     ))))
 }
 
+/// A window function that does not support row-by-row evaluation.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct WholePartitions(Arc<WindowUDF>);
 
@@ -49,6 +55,7 @@ impl WindowUDFImpl for WholePartitions {
     }
 }
 
+/// An evaluator that exposes only `evaluate_all` of the one inside it.
 #[derive(Debug)]
 struct Evaluator(Box<dyn PartitionEvaluator>);
 

@@ -1,8 +1,10 @@
-//! Comparisons whose operands do not tell their column types.
+//! Removes field metadata from the literals and casts in comparisons.
 //!
-//! The type of a column travels in the metadata of its field, and DataFusion takes equal literals with unequal metadata for
-//! different values: `day = '2026-01-31' AND day = DATE '2026-01-31'` would never be true. What a comparison gives does not
-//! depend on them.
+//! KalamDB records column types in field metadata, and DataFusion 55 considers equal literals with different metadata
+//! to be different values. It would treat `WHERE day = '2026-01-31' AND day = DATE '2026-01-31'` as a contradiction and
+//! return no rows. The result of a comparison does not depend on the metadata.
+//!
+//! No upstream issue is known.
 
 use datafusion::common::datatype::DataTypeExt as _;
 use datafusion::common::tree_node::Transformed;
@@ -11,7 +13,7 @@ use datafusion::logical_expr::{Between, BinaryExpr, Cast, Expr, TryCast};
 
 use crate::common::plan_inspection::compares;
 
-/// A comparison with operands that are constants or casts, without their types; every other expression as it is.
+/// Strips the metadata from the operands of a comparison. Returns any other expression unchanged.
 pub(crate) fn untyped(mut expr: Expr) -> Transformed<Expr> {
     let changed = match &mut expr {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if compares(*op) => {
@@ -28,11 +30,11 @@ pub(crate) fn untyped(mut expr: Expr) -> Transformed<Expr> {
     Transformed::new_transformed(expr, changed)
 }
 
-/// Says whether there was a type to forget.
+/// Strips the metadata from one operand, and returns whether it had any.
 fn forget(operand: &mut Expr) -> bool {
     match operand {
         Expr::Literal(_, metadata) => metadata.take().is_some(),
-        // One without metadata hands on those of its input.
+        // A cast without metadata inherits that of its input, so the input is stripped too.
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
             let is_typed = !field.metadata().is_empty();
             if is_typed {

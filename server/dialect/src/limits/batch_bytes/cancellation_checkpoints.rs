@@ -1,4 +1,4 @@
-//! The places where a running plan notices that it was cancelled: between any two operators, and inside joins.
+//! Cancellation checkpoints of a running plan: between any two operators, and inside join filters.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -32,7 +32,8 @@ pub(super) fn execute(
     let query = context
         .session_config()
         .get_extension::<CancellationHandle>();
-    let query = query.ok_or_else(|| internal_datafusion_err!("the query is not registered"))?;
+    let query =
+        query.ok_or_else(|| internal_datafusion_err!("the session has no cancellation handle"))?;
     let mut batches = operator.execute(partition, context)?;
     let schema = batches.schema();
     let checked = stream::poll_fn(move |context| {
@@ -68,7 +69,8 @@ pub(super) fn in_join(node: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dy
     Ok(Transformed::no(node))
 }
 
-/// `None` if the join outputs every pair that it finds, and so needs no checkpoint.
+/// Returns the join filter with a checkpoint in it. Returns `None` if the join outputs every pair that it finds, and so
+/// needs no checkpoint.
 fn checked_filter(filter: Option<&JoinFilter>, join_type: JoinType) -> Option<JoinFilter> {
     let filter = match (filter, join_type) {
         (Some(filter), _) => filter.clone(),
@@ -82,7 +84,7 @@ fn checked_filter(filter: Option<&JoinFilter>, join_type: JoinType) -> Option<Jo
     ))
 }
 
-/// Evaluates and displays as the expression inside it, but fails once the query is cancelled.
+/// An expression that evaluates and displays like the one inside it, but fails once the query is cancelled.
 #[derive(Debug, Eq)]
 struct Checkpoint(Arc<dyn PhysicalExpr>);
 

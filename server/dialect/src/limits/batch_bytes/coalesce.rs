@@ -1,6 +1,6 @@
-//! Puts small batches together: up to the usual number of rows, and up to a bound of bytes.
+//! Coalesces small batches, up to both the target row count and a limit in bytes.
 //!
-//! DataFusion's operators do so by rows alone.
+//! DataFusion's operators coalesce by row count alone.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use super::value_sizes::batch_bytes;
 use crate::limits::VALUES_BYTES_MAX;
 
-/// The same rows in batches of `rows` rows, or of fewer if these are large.
+/// Coalesces `input` into batches of `rows` rows, or of fewer rows if the rows are large.
 pub(super) fn gathered(input: SendableRecordBatchStream, rows: usize) -> SendableRecordBatchStream {
     let schema = input.schema();
     let gathering = Gathering {
@@ -31,10 +31,11 @@ pub(super) fn gathered(input: SendableRecordBatchStream, rows: usize) -> Sendabl
     Box::pin(RecordBatchStreamAdapter::new(schema, batches))
 }
 
+/// The state of a coalescing stream.
 struct Gathering {
     input: Fuse<SendableRecordBatchStream>,
     batches: BatchCoalescer,
-    /// Of the rows that wait for others, or more.
+    /// An upper bound on the size of the buffered rows.
     bytes: usize,
 }
 

@@ -1,9 +1,11 @@
-//! Joins whose batches have fewer rows once rows are large.
+//! Reduces the batch size of a running join when it encounters large rows.
 //!
-//! A join wants to know how many rows a batch may have before it reads any. So it gets each partition of its probe side
-//! in lanes: partitions that follow each other, each with fewer rows in a batch than the one before. A lane ends where
-//! a row is too large for it, and the next goes on from there. The build side is read by then, and only once; its
-//! largest row counts too.
+//! A join fixes its batch size before it reads a row. To change the size later, each partition of the probe side is
+//! presented to the join as a series of virtual partitions, called lanes. The lanes run one after another, each with a
+//! smaller batch size than the previous one. A lane ends at the first batch with a row that is too large for it, and
+//! the next lane resumes there.
+//!
+//! The build side is read only once, before the first lane. Its largest row is added to the size of each probe row.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -32,20 +34,22 @@ use super::value_sizes::row_bytes;
 use crate::common::plan_inspection::join_type;
 use crate::limits::VALUES_BYTES_MAX;
 
-/// By how many bits the batches of a lane have fewer rows than usual: 8,192, 256, 16 and 1.
+/// The right shift that each lane applies to the default batch size, which gives 8,192, 256, 16 and 1 rows.
 const LANES: [u32; 4] = [0, 5, 9, 13];
 
-/// The runs of one join.
+/// The execution state of one join operator.
 #[derive(Default)]
 pub(super) struct Lanes {
-    /// Of a join whose partitions have one build side.
+    /// The running join, if all partitions share one build side.
     shared: Mutex<Option<Running>>,
-    /// Of partitions with a build side each, which is given back when they end.
+    /// The metrics of finished partitions, if each partition has its own build side. Such a build side is freed when
+    /// its partition finishes.
     ended: Arc<Mutex<MetricsSet>>,
 }
 
 impl Lanes {
-    /// Runs a partition of `join`, which has `bytes` beside each row that it makes.
+    /// Runs a partition of `join`. `bytes` is the size of the subquery values that the join repeats for each output
+    /// row.
     pub fn execute(
         &self,
         join: &Arc<dyn ExecutionPlan>,
@@ -81,16 +85,16 @@ impl Lanes {
     }
 }
 
-/// A join that runs.
+/// A copy of a join whose probe side is divided into lanes.
 #[derive(Clone)]
 struct Running {
-    /// Has the lanes of all `probes` as its partitions.
+    /// The join, which has one partition for each lane of each entry of `probes`.
     join: Arc<dyn ExecutionPlan>,
     probes: Vec<Arc<Mutex<Probe>>>,
 }
 
 impl Running {
-    /// `join` over one partition of its build side and some of its probe side.
+    /// Copies `join` for one partition of its build side and a range of partitions of its probe side.
     fn new(
         join: &Arc<dyn ExecutionPlan>,
         build: usize,
@@ -129,7 +133,7 @@ impl Running {
         Ok(Self { join, probes })
     }
 
-    /// What the lanes of one of the `probes` give.
+    /// Returns the output of all lanes of the probe partition `number`.
     fn partition(
         self,
         number: usize,
@@ -158,7 +162,8 @@ impl Running {
     }
 }
 
-/// Whether rows of the build side come once all partitions have ended, however little these have read.
+/// Returns whether the join emits build rows after its last partition has finished. Every lane of such a join must run,
+/// even if it has no input.
 fn ends_with_build(join: &Arc<dyn ExecutionPlan>) -> bool {
     matches!(
         join_type(join),
@@ -172,14 +177,14 @@ fn ends_with_build(join: &Arc<dyn ExecutionPlan>) -> bool {
     )
 }
 
-/// The lanes of one partition, one after the other.
+/// The output stream of one partition, which runs its lanes one after another.
 struct Joined {
     current: SendableRecordBatchStream,
-    /// Those to come.
+    /// The lanes that have not started yet.
     lanes: Range<usize>,
     probe: Arc<Mutex<Probe>>,
     rows_usual: usize,
-    /// Rows that may still be given: a limit counts those of all lanes.
+    /// The number of rows that may still be returned. A LIMIT applies to all lanes together.
     rows_left: usize,
     ends_with_build: bool,
     context: Arc<TaskContext>,
@@ -202,6 +207,7 @@ impl Joined {
         Ok(None)
     }
 
+    /// Starts the next lane. Returns `false` if the partition is finished.
     fn change_lane(&mut self) -> Result<bool> {
         let goes_on = self.probe.lock().waiting.is_some();
         if !goes_on && !self.ends_with_build {
@@ -221,7 +227,7 @@ impl Joined {
 
 impl Drop for Joined {
     fn drop(&mut self) {
-        // A limit may end the join early: its plan lives on, and would keep what is left unread.
+        // A LIMIT may stop the join early. The plan outlives this stream and would keep the unread input in memory.
         let mut probe = self.probe.lock();
         (probe.input, probe.waiting) = (None, None);
         drop(probe);
@@ -231,7 +237,8 @@ impl Drop for Joined {
     }
 }
 
-/// The context for a join alone, which looks up no functions.
+/// Returns a context with the batch size `rows`. It has no function registry, because a join does not look up
+/// functions.
 fn with_rows(context: &TaskContext, rows: usize) -> TaskContext {
     TaskContext::new(
         context.task_id(),
@@ -245,20 +252,21 @@ fn with_rows(context: &TaskContext, rows: usize) -> TaskContext {
     )
 }
 
-/// What the lanes of one partition read in turn.
+/// One partition of the probe side, which its lanes read in turn.
 struct Probe {
-    /// `None` before the first lane and after the last row.
+    /// The input stream, or `None` before the first lane starts and after the last row.
     input: Option<SendableRecordBatchStream>,
-    /// What is read and not yet given, and the bytes of its largest row.
+    /// A batch that was read but not yet passed to the join, with the size of its largest row in bytes.
     waiting: Option<(RecordBatch, usize)>,
-    /// Bytes beside each row.
+    /// The size of the subquery values that the join repeats for each row.
     beside: usize,
-    /// Bytes of the largest row of the build side, which is read before the first lane is.
+    /// The size of the largest row of the build side, which is read before the first lane.
     build: Arc<AtomicUsize>,
 }
 
 impl Probe {
-    /// The next batch for a lane whose batches have up to `rows` rows, or `None` if it needs a narrower one.
+    /// Returns the next batch for a lane whose batch size is `rows`. Ends the lane with `None` if the batch needs a
+    /// smaller batch size.
     fn poll_next(
         &mut self,
         rows: usize,
@@ -294,7 +302,7 @@ impl Probe {
     }
 }
 
-/// One partition of the build side.
+/// Returns one partition of the build side, which records the size of its largest row in `largest`.
 fn build_side(input: &Arc<dyn ExecutionPlan>, partition: usize, largest: Arc<AtomicUsize>) -> Side {
     let source = Arc::clone(input);
     Side::new(input, 1, move |_, context| {
@@ -309,7 +317,7 @@ fn build_side(input: &Arc<dyn ExecutionPlan>, partition: usize, largest: Arc<Ato
     })
 }
 
-/// The partitions of the probe side from `first` on, in lanes.
+/// Returns the partitions of the probe side from `first` onwards, each divided into lanes.
 fn probe_side(
     input: &Arc<dyn ExecutionPlan>,
     first: usize,
@@ -334,16 +342,17 @@ fn probe_side(
     })
 }
 
+/// A function that opens the stream of one partition.
 type Open = dyn Fn(usize, Arc<TaskContext>) -> Result<SendableRecordBatchStream> + Send + Sync;
 
-/// What a join under way has for an input.
+/// A leaf operator that replaces one input of a [`RunningJoin`].
 struct Side {
     properties: Arc<PlanProperties>,
     open: Box<Open>,
 }
 
 impl Side {
-    /// Rows in the order of `input`.
+    /// Creates an operator that declares the same row order as `input`.
     fn new(
         input: &Arc<dyn ExecutionPlan>,
         partitions: usize,

@@ -1,4 +1,4 @@
-//! Cuts batches into parts before an operator makes something larger of them.
+//! Splits batches before an operator multiplies their size.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use futures::{TryStreamExt as _, stream};
 use super::value_sizes::{largest, lists};
 use crate::limits::VALUES_BYTES_MAX;
 
-/// Bytes of what `subqueries` gave. Each is one value, which expressions repeat for every row.
+/// Returns the total size of the values of scalar subqueries. Expressions repeat such a value for every row.
 pub(super) fn subquery_bytes(subqueries: &[Arc<dyn PhysicalExpr>]) -> usize {
     let nothing = RecordBatch::new_empty(Arc::new(Schema::empty()));
     let bytes = |subquery: &Arc<dyn PhysicalExpr>| match subquery.evaluate(&nothing) {
@@ -27,12 +27,12 @@ pub(super) fn subquery_bytes(subqueries: &[Arc<dyn PhysicalExpr>]) -> usize {
     subqueries.iter().map(bytes).sum()
 }
 
-/// Batches of as few rows as `bytes` beside each of them allow.
+/// Splits batches so that they stay within the limit when `bytes` are added to each row.
 pub(super) fn beside(bytes: usize, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
     in_rows((VALUES_BYTES_MAX / bytes.max(1)).max(1), input)
 }
 
-/// Batches of up to `rows` rows.
+/// Splits batches into batches of at most `rows` rows.
 pub(super) fn in_rows(rows: usize, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
     cut(input, move |batch| {
         let all = batch.num_rows();
@@ -43,7 +43,8 @@ pub(super) fn in_rows(rows: usize, input: SendableRecordBatchStream) -> Sendable
     })
 }
 
-/// Batches whose rows can be repeated for each item of their own `unnested` lists.
+/// Splits batches so that they stay within the limit when each row is repeated for every element of its `unnested`
+/// lists.
 pub(super) fn for_unnesting(
     unnested: Vec<ListUnnest>,
     input: SendableRecordBatchStream,
@@ -67,6 +68,7 @@ fn cut(
     Box::pin(RecordBatchStreamAdapter::new(schema, batches))
 }
 
+/// Halves `batch` recursively until each part can be unnested within the limit.
 fn halve(unnested: &[ListUnnest], batch: RecordBatch, parts: &mut Vec<RecordBatch>) -> Result<()> {
     let rows = batch.num_rows();
     let row_bytes = repeated_bytes(unnested, &batch);
@@ -82,7 +84,7 @@ fn halve(unnested: &[ListUnnest], batch: RecordBatch, parts: &mut Vec<RecordBatc
     halve(unnested, batch.slice(rows / 2, rows - rows / 2), parts)
 }
 
-/// Rows that a batch becomes at most.
+/// Returns an upper bound on the number of rows that unnesting `batch` produces.
 fn items(unnested: &[ListUnnest], batch: &RecordBatch) -> usize {
     let items = |list: &ListUnnest| {
         let mut items = Arc::clone(batch.column(list.index_in_input_schema));
@@ -96,7 +98,8 @@ fn items(unnested: &[ListUnnest], batch: &RecordBatch) -> usize {
     unnested.iter().map(items).sum()
 }
 
-/// What is repeated of the largest row: everything but the lists that are unnested from the first level on.
+/// Returns the bytes that unnesting repeats for the largest row. This covers every column except the lists that are
+/// unnested only to the greatest depth.
 fn repeated_bytes(unnested: &[ListUnnest], batch: &RecordBatch) -> usize {
     let deepest = unnested.iter().map(|list| list.depth).max();
     let is_repeated = |column: usize| {
@@ -114,7 +117,7 @@ fn repeated_bytes(unnested: &[ListUnnest], batch: &RecordBatch) -> usize {
         .sum()
 }
 
-/// The only row of `batch` once for every `count` items of its lists.
+/// Splits a batch of one row into copies of that row, each with at most `count` elements of its lists.
 fn by_items(
     unnested: &[ListUnnest],
     batch: &RecordBatch,
@@ -130,7 +133,7 @@ fn by_items(
             .all(|column| matches!(batch.column(*column).data_type(), DataType::List(_)));
     if count == 0 || !is_plain {
         return Err(DataFusionError::ResourcesExhausted(
-            "a row beside each item of its lists".to_owned(),
+            "a row repeated for each element of its lists".to_owned(),
         ));
     }
     let lists = columns

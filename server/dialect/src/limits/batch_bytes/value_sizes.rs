@@ -1,6 +1,7 @@
-//! What the values of a batch take.
+//! Estimates the size in bytes of values, rows and batches.
 //!
-//! Only as exact as a bound needs: the largest row may be smaller than said here, never larger.
+//! The estimates are only as exact as a limit needs. The largest row may be smaller than its estimate, but never
+//! larger.
 
 use std::sync::Arc;
 
@@ -10,21 +11,22 @@ use arrow::array::{
 use arrow::datatypes::{DataType, Schema};
 use datafusion::common::{Result, ScalarValue};
 
-/// A value of any other type. Views and keys of dictionaries are copied without what they refer to.
+/// The assumed size of a value of any other type. Views and dictionary keys are copied without the data that they refer
+/// to.
 const CELL_BYTES: usize = 16;
 
-/// Whether rows can be large.
+/// Returns whether any column has a variable size, so that rows can be large.
 pub(super) fn varies(schema: &Schema) -> bool {
     let mut fields = schema.fields().iter();
     fields.any(|field| has_any_size(field.data_type()))
 }
 
-/// Whether values of a type can be large.
+/// Returns whether values of this type have a variable size, and so can be large.
 pub(super) fn has_any_size(data_type: &DataType) -> bool {
     !data_type.is_primitive() && !matches!(data_type, DataType::Boolean | DataType::Null)
 }
 
-/// Bytes of all rows.
+/// Returns the total size of all rows.
 pub(super) fn batch_bytes(batch: &RecordBatch) -> usize {
     columns_bytes(batch.columns())
 }
@@ -34,7 +36,7 @@ pub(super) fn columns_bytes(columns: &[ArrayRef]) -> usize {
     columns.map(|column| total(column.as_ref())).sum()
 }
 
-/// Bytes of one value, if it can be large.
+/// Returns the size of a variable-size value, and 0 for any other value.
 pub(crate) fn value_bytes(value: &ScalarValue) -> Result<usize> {
     Ok(match value {
         ScalarValue::Utf8(text) | ScalarValue::LargeUtf8(text) | ScalarValue::Utf8View(text) => {
@@ -48,13 +50,13 @@ pub(crate) fn value_bytes(value: &ScalarValue) -> Result<usize> {
     })
 }
 
-/// Bytes of the largest row.
+/// Returns an upper bound on the size of the largest row.
 pub(super) fn row_bytes(batch: &RecordBatch) -> usize {
     let columns = batch.columns().iter();
     columns.map(|column| largest(column.as_ref())).sum()
 }
 
-/// Bytes of the largest value.
+/// Returns an upper bound on the size of the largest value.
 pub(super) fn largest(array: &dyn Array) -> usize {
     match array.data_type() {
         DataType::Utf8 => longest(array.as_string::<i32>().value_offsets()),
@@ -74,7 +76,7 @@ pub(super) fn largest(array: &dyn Array) -> usize {
     }
 }
 
-/// Bytes of all values.
+/// Returns the total size of all values.
 pub(super) fn total(array: &dyn Array) -> usize {
     match array.data_type() {
         DataType::Utf8 => span(array.as_string::<i32>().value_offsets()).1,
@@ -96,7 +98,7 @@ fn cell_bytes(data_type: &DataType) -> usize {
     data_type.primitive_width().unwrap_or(CELL_BYTES)
 }
 
-/// How many items the longest list has, and all items; `None` if the values are no lists.
+/// Returns the length of the longest list and the elements of all lists, or `None` if the values are not lists.
 pub(super) fn lists(array: &dyn Array) -> Option<(usize, ArrayRef)> {
     fn of<O: OffsetSizeTrait>(lists: &GenericListArray<O>) -> (usize, ArrayRef) {
         let (start, length) = span(lists.value_offsets());
@@ -120,7 +122,7 @@ fn longest<O: OffsetSizeTrait>(offsets: &[O]) -> usize {
     lengths.max().map_or(0, |length| length.as_usize())
 }
 
-/// Where the first value starts, and the length of all.
+/// Returns the offset of the first value and the total length of all values.
 fn span<O: OffsetSizeTrait>(offsets: &[O]) -> (usize, usize) {
     match offsets {
         [first, .., last] => (first.as_usize(), (*last - *first).as_usize()),

@@ -1,8 +1,11 @@
-//! Window functions whose rows and results are counted.
+//! Accounts for the memory of window operators.
 //!
-//! DataFusion makes one column of results for all rows of a window, with a copy of its text for each, and counts neither
-//! these nor the rows that it gathers. Here functions that need all rows at once, and those with results of any size,
-//! run partition by partition; others stay with DataFusion, which gives rows as soon as their results are known.
+//! DataFusion builds one result column for all rows of a window, with a separate copy of a string for each row. It
+//! reserves memory neither for these results nor for the input rows that it buffers.
+//!
+//! This module evaluates two kinds of function itself, one window partition at a time: functions that need all rows at
+//! once, and functions with variable-size results. DataFusion still evaluates the others, and emits their rows as soon
+//! as the results are known.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -34,10 +37,11 @@ use super::value_sizes::{columns_bytes, has_any_size, largest, total, value_byte
 use super::{Bound, split, subqueries, with_input};
 use crate::limits::{BATCH_ROWS, VALUES_BYTES_MAX, cancellation, memory};
 
-/// What a row takes beside its values, roughly: their offsets, and results before they are a column.
+/// The approximate overhead of a row: the offsets of its values, and its results before they are collected into a
+/// column.
 const ROW_BYTES: usize = 32;
 
-/// Runs a partition of `operator`, which is one for window functions.
+/// Runs a partition of the window operator `operator`.
 pub(super) fn execute(
     operator: &Arc<dyn ExecutionPlan>,
     partition: usize,
@@ -81,7 +85,7 @@ fn functions(operator: &Arc<dyn ExecutionPlan>) -> &[Arc<dyn WindowExpr>] {
     window.map_or(&[], BoundedWindowAggExec::window_expr)
 }
 
-/// What the partitions of a window differ in, if their rows have to be gathered.
+/// Returns the PARTITION BY keys if this module must evaluate the functions, and `None` if DataFusion can stream them.
 fn partition_keys(operator: &Arc<dyn ExecutionPlan>) -> Result<Option<Vec<PhysicalSortExpr>>> {
     if let Some(window) = operator.downcast_ref::<WindowAggExec>() {
         return window.partition_by_sort_keys().map(Some);
@@ -100,11 +104,11 @@ fn partition_keys(operator: &Arc<dyn ExecutionPlan>) -> Result<Option<Vec<Physic
     Ok(None)
 }
 
-/// Bytes of the constants that the functions of `operator` put beside each row.
+/// Returns the size of the constants that the functions of `operator` repeat for each row.
 fn constant_bytes(operator: &Arc<dyn ExecutionPlan>) -> Result<usize> {
     let mut bytes = split::subquery_bytes(&subqueries(operator)?);
     let mut add = |expr: &Arc<dyn PhysicalExpr>| -> Result<TreeNodeRecursion> {
-        // Of several, such as those of a CASE, a row gets one.
+        // A row gets only one of several constants, such as the branches of a CASE.
         let mut most = 0_usize;
         expr.apply(|part| {
             if let Some(literal) = part.downcast_ref::<Literal>() {
@@ -116,7 +120,7 @@ fn constant_bytes(operator: &Arc<dyn ExecutionPlan>) -> Result<usize> {
         Ok(TreeNodeRecursion::Continue)
     };
     operator.apply_expressions(&mut add)?;
-    // LAG and LEAD do not show what they give where there is no row.
+    // LAG and LEAD do not list their default value among their expressions.
     for function in functions(operator) {
         let standard = function.as_any().downcast_ref::<StandardWindowExpr>();
         let call = standard.map(|standard| standard.get_standard_func_expr().as_any());
@@ -129,7 +133,7 @@ fn constant_bytes(operator: &Arc<dyn ExecutionPlan>) -> Result<usize> {
     Ok(bytes)
 }
 
-/// The rows that an operator has read and may still need, in the memory of all queries.
+/// The memory reservation for the input rows that a window operator has read and may still need.
 #[derive(Clone)]
 pub(super) struct Kept {
     memory: Arc<MemoryReservation>,
@@ -137,7 +141,7 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Counts the rows that are read.
+    /// Returns `input` unchanged, but reserves memory for each batch that is read from it.
     pub fn read(self, input: SendableRecordBatchStream) -> SendableRecordBatchStream {
         let schema = input.schema();
         let batches = input.and_then(move |batch| {
@@ -147,7 +151,7 @@ impl Kept {
         Box::pin(RecordBatchStreamAdapter::new(schema, batches))
     }
 
-    /// Counts rows no more.
+    /// Releases the memory that was reserved for these rows.
     fn give(&self, columns: &[ArrayRef], rows: usize) {
         let bytes = self.bytes(columns, rows);
         self.memory.shrink(bytes.min(self.memory.size()));
@@ -158,7 +162,7 @@ impl Kept {
     }
 }
 
-/// Has DataFusion run a partition of `operator`, whose results are small.
+/// Lets DataFusion run a partition of `operator`, whose results have a fixed size.
 fn streamed(
     operator: &Arc<dyn ExecutionPlan>,
     kept: Kept,
@@ -185,7 +189,7 @@ fn streamed(
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
 }
 
-/// How many rows `function` needs again after they were given; very many if nobody knows.
+/// Returns how many rows `function` still needs after they were emitted, or a very large number if that is unknown.
 fn looks_back(function: &Arc<dyn WindowExpr>) -> Result<usize> {
     const FAR: usize = usize::MAX / 2;
     if let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() {
@@ -208,23 +212,23 @@ fn looks_back(function: &Arc<dyn WindowExpr>) -> Result<usize> {
     })
 }
 
-/// Gathered rows on their way to their results.
+/// An iterator that evaluates window functions over fully buffered rows.
 struct Windows {
     functions: Vec<Arc<dyn WindowExpr>>,
     schema: SchemaRef,
     rows: RecordBatch,
-    /// Parts of `rows` that have no results yet.
+    /// The window partitions of `rows` that have not been evaluated yet.
     partitions: std::vec::IntoIter<Range<usize>>,
-    /// Rows after which a batch ends with the next partition.
+    /// The target size of an output batch. A batch always ends at the end of a window partition.
     batch_rows: usize,
-    /// Counts the results of one batch.
+    /// The memory reservation for the results of one batch.
     results: MemoryReservation,
     metrics: BaselineMetrics,
     _kept: Kept,
 }
 
 impl Windows {
-    /// Gathers the rows of `input`.
+    /// Buffers all rows of `input` and finds the boundaries of the window partitions.
     async fn over(
         mut self,
         input: SendableRecordBatchStream,
@@ -242,7 +246,7 @@ impl Windows {
         Ok(self)
     }
 
-    /// The next partitions with their results.
+    /// Evaluates the next window partitions and returns their rows with the result columns appended.
     fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         self.results.free();
         let mut results = vec![Vec::new(); self.functions.len()];
@@ -273,7 +277,7 @@ impl Windows {
         Ok(Some(batch))
     }
 
-    /// What `function` gives for the rows of one partition.
+    /// Evaluates `function` over the rows of one window partition.
     fn results_of(&self, function: &Arc<dyn WindowExpr>, rows: &RecordBatch) -> Result<ArrayRef> {
         cancellation::check()?;
         let results = match picking(function)? {
@@ -284,7 +288,7 @@ impl Windows {
         Ok(results)
     }
 
-    /// The same for a function that gives values of certain rows, such as the first of its frame.
+    /// Evaluates a function that selects the value of some row, such as `first_value`.
     fn picked_by(
         &self,
         function: &Arc<dyn WindowExpr>,
@@ -294,7 +298,7 @@ impl Windows {
         let values = function.evaluate_args(rows)?.swap_remove(0);
         let picked = picked(function, evaluator, rows, &values)?;
         if largest(values.as_ref()).saturating_mul(picked.len()) > VALUES_BYTES_MAX {
-            // What does not fit is not copied at all.
+            // Check that the result fits before any value is copied.
             let picked = picked.iter().flatten();
             let bytes = picked.map(|row| total(values.slice(row.as_usize(), 1).as_ref()));
             let bytes = bytes.sum::<usize>();
@@ -316,7 +320,7 @@ impl Iterator for Windows {
     }
 }
 
-/// What runs `function` if it picks values that can be large.
+/// Returns the evaluator of `function` if the function selects variable-size values from its frame.
 fn picking(function: &Arc<dyn WindowExpr>) -> Result<Option<Box<dyn PartitionEvaluator>>> {
     let Some(standard) = function.as_any().downcast_ref::<StandardWindowExpr>() else {
         return Ok(None);
@@ -328,7 +332,8 @@ fn picking(function: &Arc<dyn WindowExpr>) -> Result<Option<Box<dyn PartitionEva
     Ok(evaluator.uses_window_frame().then_some(evaluator))
 }
 
-/// The row whose value `function` gives, for each row. To find them it gets their numbers in the place of `values`.
+/// Returns, for each row, the index of the row whose value `function` selects. It evaluates the function over row
+/// numbers instead of `values`.
 fn picked(
     function: &Arc<dyn WindowExpr>,
     mut evaluator: Box<dyn PartitionEvaluator>,
@@ -348,7 +353,10 @@ fn picked(
     for row in 0..count {
         range = frame.calculate_range(&order, &range, count, row)?;
         let ScalarValue::UInt64(number) = evaluator.evaluate(&numbers, &range)? else {
-            return internal_err!("{} makes values of its own", function.name());
+            return internal_err!(
+                "{} returned a value that is not a row number",
+                function.name()
+            );
         };
         picked.push(number);
     }

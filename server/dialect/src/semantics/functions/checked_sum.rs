@@ -1,5 +1,7 @@
-//! SUM of integers and decimals that fails on overflow: DataFusion's wraps round. It adds up as decimals with more digits
-//! than any number of rows can fill, and looks at the end whether the sum has the right width.
+//! A SUM of integers and decimals that fails on overflow. DataFusion's SUM wraps around.
+//!
+//! Values are accumulated in a decimal type that no realistic number of rows can overflow. Only the final sum is
+//! checked against the result type.
 
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ use datafusion::logical_expr::{
     SetMonotonicity, Signature,
 };
 
-/// The function, checked if it is SUM.
+/// Wraps `function` if it is SUM, and returns any other function unchanged.
 pub(super) fn checked(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     if function.name() != "sum" {
         return function;
@@ -24,18 +26,20 @@ pub(super) fn checked(function: Arc<AggregateUDF>) -> Arc<AggregateUDF> {
     Arc::new(AggregateUDF::new_from_impl(CheckedSum { inner: function }))
 }
 
+/// DataFusion's SUM, evaluated in a wider type.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct CheckedSum {
     inner: Arc<AggregateUDF>,
 }
 
-/// How values are added up whose sum is a `result`; `None` if DataFusion's way does.
+/// Returns the wider type in which to accumulate a sum of type `result`, or `None` if DataFusion's own accumulator is
+/// sufficient.
 fn exact_type(result: &FieldRef) -> Option<ArrowType> {
     match result.data_type() {
         ArrowType::Int64 | ArrowType::UInt64 => {
             Some(ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, 0))
         }
-        // With less digits the sum has room for ten thousand million rows.
+        // A sum with a lower precision already has room for ten billion rows.
         ArrowType::Decimal128(DECIMAL128_MAX_PRECISION, scale) => {
             Some(ArrowType::Decimal256(DECIMAL256_MAX_PRECISION, *scale))
         }
@@ -56,7 +60,7 @@ fn with_types(fields: &[FieldRef], data_type: &ArrowType) -> Vec<FieldRef> {
     fields.map(|field| with_type(field, data_type)).collect()
 }
 
-/// The same arguments for values of the type `exact`, which `fields` have.
+/// Returns `args` adapted to input values of type `exact`, which `fields` describe.
 fn exact_args<'a>(
     args: AccumulatorArgs<'a>,
     fields: &'a [FieldRef],
@@ -172,7 +176,7 @@ fn cast_all(values: &[ArrayRef], exact: &ArrowType) -> Result<Vec<ArrayRef>> {
         .collect::<std::result::Result<_, _>>()?)
 }
 
-/// The sum in its own type.
+/// Casts sums to the result type, and fails if one does not fit.
 fn narrowed(sums: &ArrayRef, result: &ArrowType) -> Result<ArrayRef> {
     let checked = CastOptions {
         safe: false,
@@ -182,6 +186,7 @@ fn narrowed(sums: &ArrayRef, result: &ArrowType) -> Result<ArrayRef> {
         .map_err(|_| exec_datafusion_err!("arithmetic overflow in sum()"))
 }
 
+/// An accumulator that sums in the type `exact` and casts the total to `result`.
 #[derive(Debug)]
 struct Checked {
     inner: Box<dyn Accumulator>,
@@ -220,6 +225,7 @@ impl Accumulator for Checked {
     }
 }
 
+/// The GROUP BY counterpart of [`CheckedAccumulator`].
 struct CheckedGroups {
     inner: Box<dyn GroupsAccumulator>,
     exact: ArrowType,

@@ -1,4 +1,5 @@
-//! Functions of times in microseconds. DataFusion's count nanoseconds, which end in the year 2262.
+//! Date and time functions that compute in microseconds. DataFusion's versions use nanoseconds, whose range ends in the
+//! year 2262.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) const INTERVAL: ArrowType = ArrowType::Interval(IntervalUnit::MonthDa
 pub(super) const SECOND_MICROS: i64 = 1_000_000;
 pub(super) const DAY_MICROS: i64 = 86_400 * SECOND_MICROS;
 
-/// DATETIME for a time with a zone, TIMESTAMP for anything else.
+/// Returns DATETIME for a timestamp with a time zone, and TIMESTAMP for any other type.
 pub(crate) fn time_type(data_type: &ArrowType) -> ArrowType {
     match data_type {
         ArrowType::Timestamp(_, Some(_)) => arrow_type(DataType::DateTime),
@@ -34,7 +35,8 @@ pub(super) fn as_times(column: &ArrayRef) -> Result<TimestampMicrosecondArray> {
     Ok(converted(column, &TIMESTAMP)?.as_primitive().clone())
 }
 
-/// A difference of two times becomes days and the rest of a day, as in PostgreSQL.
+/// Converts a column to intervals. The difference of two timestamps becomes whole days and a remainder, as in
+/// PostgreSQL.
 pub(super) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
     if !matches!(column.data_type(), ArrowType::Duration(_)) {
         return Ok(converted(column, &INTERVAL)?.as_primitive().clone());
@@ -48,7 +50,7 @@ pub(super) fn as_intervals(column: &ArrayRef) -> Result<IntervalMonthDayNanoArra
         .unary(split))
 }
 
-/// A column of the type `result` with these microseconds.
+/// Builds a column of the timestamp type `result` from microseconds.
 pub(super) fn times_of(
     rows: impl Iterator<Item = Option<Result<i64>>>,
     result: &ArrowType,
@@ -57,6 +59,7 @@ pub(super) fn times_of(
     Ok(Arc::new(times.with_data_type(result.clone())))
 }
 
+/// Converts microseconds since the Unix epoch to a date and time in UTC.
 pub(super) fn calendar(micros: i64) -> Result<NaiveDateTime> {
     DateTime::from_timestamp_micros(micros)
         .map(|time| time.naive_utc())
@@ -69,7 +72,7 @@ pub(super) fn out_of_range() -> DataFusionError {
     })
 }
 
-/// A day that the month does not have becomes its last one.
+/// Adds months to a timestamp. A day that the target month does not have becomes its last day.
 pub(super) fn months_later(micros: i64, months: i32) -> Result<i64> {
     let (start, by) = (calendar(micros)?, Months::new(months.unsigned_abs()));
     let moved = if months < 0 {
@@ -80,14 +83,14 @@ pub(super) fn months_later(micros: i64, months: i32) -> Result<i64> {
     Ok(moved.ok_or_else(out_of_range)?.and_utc().timestamp_micros())
 }
 
-/// The length of an interval without its months.
+/// Returns the length of an interval in microseconds, ignoring its months.
 pub(super) fn fixed_micros(interval: IntervalMonthDayNano) -> Result<i64> {
     let days = i64::from(interval.days).checked_mul(DAY_MICROS);
     days.and_then(|days| days.checked_add(interval.nanoseconds / 1_000))
         .ok_or_else(out_of_range)
 }
 
-/// A difference of two times as an interval.
+/// The function that converts the difference of two timestamps to an interval.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ToInterval;
 
@@ -105,7 +108,8 @@ impl Kernel for ToInterval {
     }
 }
 
-/// The microseconds of an interval beyond its minutes. DataFusion loses the fraction from the third second on.
+/// The function that returns the seconds field of an interval in microseconds. DataFusion loses the fraction from the
+/// third second on.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct MicrosOfMinute;
 
@@ -187,7 +191,7 @@ impl Kernel for DateBin {
     }
 }
 
-/// Stretches of time that follow each other. One of them begins at `origin`.
+/// A division of time into consecutive bins of equal length, one of which starts at `origin`.
 enum Bins {
     Fixed { micros: i64, origin: i64 },
     Calendar { months: i32, origin: i64 },
@@ -196,7 +200,7 @@ enum Bins {
 impl Bins {
     fn of_unit(unit: &str) -> Result<Self> {
         const FIRST_MONDAY: i64 = 4 * DAY_MICROS;
-        // Centuries begin with the year 1.
+        // Centuries and millennia start in a year that ends in 1.
         const YEAR_2001: i64 = 978_307_200 * SECOND_MICROS;
         let fixed = |micros| Self::Fixed {
             micros,
@@ -219,7 +223,7 @@ impl Bins {
             "millennium" => months(12_000, YEAR_2001),
             _ => {
                 return exec_err!(
-                    "date_trunc knows no unit '{unit:.60}': write second, minute, hour, day, week, month, quarter or year"
+                    "date_trunc does not recognize the unit '{unit:.60}': use second, minute, hour, day, week, month, quarter or year"
                 );
             }
         })
@@ -230,11 +234,12 @@ impl Bins {
             (0, micros @ 1..) => Ok(Self::Fixed { micros, origin }),
             (months @ 1.., 0) => Ok(Self::Calendar { months, origin }),
             _ => exec_err!(
-                "the stride of date_bin is greater than zero, and either months or days and time"
+                "the stride of date_bin must be greater than zero, and cannot combine months with smaller units"
             ),
         }
     }
 
+    /// Returns the start of the bin that contains `time`.
     fn start_of(&self, time: i64) -> Result<i64> {
         match *self {
             Self::Fixed { micros, origin } => {

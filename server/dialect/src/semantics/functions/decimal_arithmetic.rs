@@ -1,5 +1,7 @@
-//! Operators, `ceil` and `floor` of decimals. Arrow's give values with more digits than their types have, and cut a
-//! quotient after four digits.
+//! Arithmetic operators, `ceil` and `floor` for decimals.
+//!
+//! Arrow's kernels can return values with more digits than their type allows, and they truncate a quotient after four
+//! additional digits.
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use kalam_store::arrow_types::arrow_type;
 use super::kernel::{Kernel, converted};
 use crate::common::wire_types::wire_type_of;
 
-/// The decimal type that holds each value of an integer or decimal type.
+/// Returns the decimal type that can hold every value of an integer or decimal type.
 pub(crate) fn digits_of(data_type: &ArrowType) -> Option<Digits> {
     Digits::of_type(wire_type_of(data_type))
 }
@@ -28,7 +30,7 @@ pub(crate) fn decimal_type(digits: Digits) -> ArrowType {
     arrow_type(digits.data_type())
 }
 
-/// A cell of a column of decimals.
+/// Converts a value of an Arrow decimal column to a [`Decimal`].
 pub(crate) fn decimal_of(unscaled: i128, scale: i8) -> Result<Decimal, kalam_sql::Error> {
     let number = u8::try_from(scale)
         .ok()
@@ -37,14 +39,14 @@ pub(crate) fn decimal_of(unscaled: i128, scale: i8) -> Result<Decimal, kalam_sql
 }
 
 fn exact_digits(data_type: &ArrowType) -> Result<Digits> {
-    // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+    // The optimizer probes predicates with all-NULL columns of type `Null`.
     let of_null = data_type.is_null().then(|| Digits::of(0.into()));
     digits_of(data_type)
         .or(of_null)
         .ok_or_else(|| plan_datafusion_err!("expected a DECIMAL, got {data_type}"))
 }
 
-/// A column of integers or decimals as decimals.
+/// Converts an integer or decimal column to decimals.
 fn as_decimals(column: &ArrayRef) -> Result<Decimal128Array> {
     let own = decimal_type(exact_digits(column.data_type())?);
     Ok(converted(column, &own)?
@@ -52,7 +54,7 @@ fn as_decimals(column: &ArrayRef) -> Result<Decimal128Array> {
         .clone())
 }
 
-/// An operator between decimals, or a decimal and an integer.
+/// An arithmetic operator between two decimals, or between a decimal and an integer.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DecimalOperator(pub Arithmetic);
 
@@ -68,7 +70,7 @@ impl Kernel for DecimalOperator {
     }
 
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
-        // A parameter has turned out to be a DOUBLE: typing the plan makes this a plain operator again.
+        // A parameter turned out to be a DOUBLE. Type resolution will turn this call back into a plain operator.
         if types.iter().any(ArrowType::is_floating) {
             return Ok(ArrowType::Float64);
         }
@@ -79,7 +81,7 @@ impl Kernel for DecimalOperator {
 
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef> {
         let (left, right) = (as_decimals(&columns[0])?, as_decimals(&columns[1])?);
-        // With room for every result, Arrow's are exact, have the same type, and are faster.
+        // If the result type can hold every result, Arrow's kernels are exact, return the same type, and are faster.
         let has_room = exact_digits(result)?.precision < Decimal::PRECISION_MAX;
         match self.0 {
             Arithmetic::Add if has_room => return Ok(numeric::add(&left, &right)?),
@@ -106,7 +108,7 @@ impl Kernel for DecimalOperator {
     }
 }
 
-/// Plans products and quotients of decimals with so many digits after the point that DataFusion finds no type for them.
+/// The planner for products and quotients of decimals whose scales are so large that DataFusion finds no result type.
 #[derive(Debug)]
 pub(crate) struct LongFractions;
 
@@ -116,7 +118,7 @@ impl ExprPlanner for LongFractions {
         expr: RawBinaryExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawBinaryExpr>> {
-        // With a parameter beside it, which gets its type, DataFusion doubles the scale.
+        // A parameter gets the type of the other operand, in which case DataFusion doubles the scale.
         const SCALE_MAX: i8 = 19;
         let operator = match expr.op {
             BinaryOperator::Multiply => Arithmetic::Multiply,
@@ -135,7 +137,7 @@ impl ExprPlanner for LongFractions {
     }
 }
 
-/// The next whole number, in a type that has room for it.
+/// `ceil` and `floor` of a decimal, with a result type that is wide enough for the rounded value.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WholeNumber {
     Ceil,

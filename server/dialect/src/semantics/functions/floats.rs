@@ -1,4 +1,4 @@
-//! Functions of floats, and those by which the planner takes a number for one.
+//! Float functions, and helper functions that make DataFusion's SQL planner treat a number as a float.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use datafusion::common::{Result, plan_err};
 
 use super::kernel::{Kernel, converted};
 
-/// `float8(x)`, as which a number with an exponent reaches the planner: it would read a decimal.
+/// `float8(x)`, which wraps a literal with an exponent. DataFusion would otherwise parse the literal as a decimal.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Float8;
 
@@ -26,8 +26,10 @@ impl Kernel for Float8 {
     }
 }
 
-/// Stands around the arguments of functions of lists until the types of a plan are settled. DataFusion checks them earlier,
-/// and refuses an item with other digits than its list: `array_append([1.25], 1.5)`.
+/// A temporary wrapper around the arguments of list functions, which type resolution removes.
+///
+/// DataFusion checks these arguments while it plans the SQL. It rejects an element whose precision or scale differs
+/// from that of the list, as in `array_append([1.25], 1.5)`.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct ListArgument;
 
@@ -45,7 +47,7 @@ impl Kernel for ListArgument {
     }
 }
 
-/// The type with a DOUBLE in the place of each decimal.
+/// Returns the type with every decimal in it replaced by DOUBLE.
 pub(crate) fn without_decimals(data_type: &ArrowType) -> ArrowType {
     let part = |field: &FieldRef| {
         Arc::new(
@@ -63,7 +65,7 @@ pub(crate) fn without_decimals(data_type: &ArrowType) -> ArrowType {
     }
 }
 
-/// `round` of a float: halves go to the even number, as in PostgreSQL.
+/// `round` for floats, which rounds ties to the even number, as in PostgreSQL.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RoundToEven;
 
@@ -85,6 +87,7 @@ impl Kernel for RoundToEven {
     }
 }
 
+/// Returns the type of the only argument, or fails if there is not exactly one.
 fn only<'a>(types: &'a [ArrowType], function: &impl Kernel) -> Result<&'a ArrowType> {
     match types {
         [only] => Ok(only),

@@ -1,4 +1,5 @@
-//! `generate_series` where DataFusion has none: as rows in SELECT, and over times in microseconds.
+//! `generate_series` for the cases that DataFusion lacks: as a set-returning function in the SELECT list, and over
+//! timestamps in microseconds.
 
 use std::sync::Arc;
 
@@ -13,11 +14,11 @@ use crate::limits::VALUES_BYTES_MAX;
 
 const VALUES_MAX: usize = VALUES_BYTES_MAX / size_of::<i64>();
 
-/// `series_values(start, stop [, step])`: the list that `unnest` makes rows of.
+/// `series_values(start, stop [, step])`, which returns the series as a list for `unnest` to expand into rows.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct SeriesValues;
 
-/// From one value to the next. Only times have months.
+/// The distance between two consecutive values. `months` is 0 unless the values are timestamps.
 #[derive(Clone, Copy)]
 struct Step {
     months: i32,
@@ -81,7 +82,7 @@ fn item_type(types: &[ArrowType]) -> Result<ArrowType> {
         [_, _] | [_, _, _] if types.iter().all(is_whole) => Ok(ArrowType::Int64),
         [start, _, _] if !types.iter().any(ArrowType::is_numeric) => Ok(time_type(start)),
         _ => plan_err!(
-            "generate_series takes two or three whole numbers, or two times and an interval"
+            "generate_series takes two or three integers, or two timestamps and an interval"
         ),
     }
 }
@@ -107,7 +108,7 @@ fn append(values: &mut Vec<i64>, start: i64, stop: i64, step: Step) -> Result<()
     let mut next = Some(start);
     while let Some(value) = next.filter(|value| value.cmp(&stop) != direction) {
         if values.len() == VALUES_MAX {
-            return exec_err!("generate_series() gives more than {VALUES_BYTES_MAX} bytes");
+            return exec_err!("generate_series() returns more than {VALUES_BYTES_MAX} bytes");
         }
         values.push(value);
         let moved = if step.months == 0 {

@@ -1,4 +1,4 @@
-//! `->` and `->>`: values inside of JSON, as JSON and as text.
+//! The operators `->` and `->>`, which extract a field or element from a JSON value, as JSON and as text respectively.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use kalam_store::arrow_types::{data_type_of, typed_field};
 use super::kernel::own_error;
 use crate::limits::{VALUES_BYTES_MAX, memory};
 
-/// Plans the two operators.
+/// The expression planner for the two operators.
 #[derive(Debug)]
 pub(crate) struct JsonOperators;
 
@@ -39,7 +39,7 @@ impl ExprPlanner for JsonOperators {
         let json = match left.to_field(schema) {
             Ok((_, field)) if data_type_of(&field) == Some(DataType::Json) => left,
             Ok((_, field)) if !matches!(field.data_type(), ArrowType::Utf8 | ArrowType::Null) => {
-                return plan_err!("{op} takes JSON on its left");
+                return plan_err!("the left operand of {op} must be JSON");
             }
             _ => Expr::Cast(Cast::new_from_field(
                 Box::new(left),
@@ -49,7 +49,7 @@ impl ExprPlanner for JsonOperators {
         let is_key =
             |own: &ArrowType| own.is_integer() || matches!(own, ArrowType::Utf8 | ArrowType::Null);
         if right.get_type(schema).is_ok_and(|own| !is_key(&own)) {
-            return plan_err!("{op} takes a name or a number on its right");
+            return plan_err!("the right operand of {op} must be a key or an array index");
         }
         let function = ScalarUDF::new_from_impl(Get {
             gives,
@@ -59,6 +59,7 @@ impl ExprPlanner for JsonOperators {
     }
 }
 
+/// The scalar function behind both operators.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Get {
     gives: DataType,
@@ -107,7 +108,7 @@ impl ScalarUDFImpl for Get {
 
 impl Get {
     fn found(&self, documents: &ArrayRef, keys: &ArrayRef) -> Result<ArrayRef> {
-        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        // The optimizer probes predicates with all-NULL columns of type `Null`, so the documents must be cast.
         let documents = cast(documents, &ArrowType::Utf8)?;
         let documents = documents.as_string::<i32>();
         let are_places = keys.data_type().is_integer();
@@ -132,7 +133,7 @@ impl Get {
             };
             found.append_option(value);
             if found.values_slice().len() > VALUES_BYTES_MAX {
-                return exec_err!("{} gives more than {VALUES_BYTES_MAX} bytes", self.name());
+                return exec_err!("{} returns more than {VALUES_BYTES_MAX} bytes", self.name());
             }
         }
         Ok(Arc::new(found.finish()))

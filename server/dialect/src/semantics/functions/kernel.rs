@@ -1,4 +1,5 @@
-//! What KalamDB's own scalar functions share: each is a computation over columns, and NULL in any argument gives NULL.
+//! The common base of KalamDB's scalar functions. Each function computes over whole columns and is strict: a NULL
+//! argument makes the result NULL.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -15,17 +16,17 @@ use datafusion::logical_expr::{
 use crate::error::Error;
 use crate::limits::{VALUES_BYTES_MAX, cancellation, memory};
 
-/// A scalar function. Its arguments come as they are: DataFusion converts none.
+/// A scalar function. DataFusion does not coerce its arguments.
 pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
     fn name(&self) -> &'static str;
 
-    /// Refuses arguments that the function does not take.
+    /// Returns the result type, or rejects argument types that the function does not accept.
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType>;
 
-    /// All `columns` have the same length.
+    /// Computes the result column. All `columns` have the same length.
     fn compute(&self, columns: &[ArrayRef], result: &ArrowType) -> Result<ArrayRef>;
 
-    /// Whether the result can be NULL although no argument is.
+    /// Returns whether the result can be NULL even though no argument is NULL.
     fn makes_nulls(&self) -> bool {
         false
     }
@@ -42,7 +43,7 @@ pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
         self.function().call(arguments)
     }
 
-    /// The kernel of `function`, if it is of this type.
+    /// Returns the kernel of `function`, if it has this type.
     fn of(function: &ScalarUDF) -> Option<&Self> {
         function
             .inner()
@@ -51,7 +52,7 @@ pub(crate) trait Kernel: Debug + Eq + Hash + Send + Sync + Sized + 'static {
     }
 }
 
-/// A column in another type. A value that does not fit is an error, where Arrow's `cast` gives NULL.
+/// Casts a column. A value that does not fit is an error, whereas Arrow's `cast` would return NULL.
 pub(crate) fn converted(column: &ArrayRef, target: &ArrowType) -> Result<ArrayRef> {
     let options = CastOptions {
         safe: false,
@@ -64,7 +65,7 @@ pub(crate) fn as_texts(column: &ArrayRef) -> Result<StringArray> {
     Ok(converted(column, &ArrowType::Utf8)?.as_string().clone())
 }
 
-/// A column with these texts, which `function` gives.
+/// Collects the results of `function` into a string column, and fails if they exceed the size limit.
 pub(crate) fn texts_of(
     rows: impl Iterator<Item = Option<Result<String>>>,
     function: &str,
@@ -73,13 +74,13 @@ pub(crate) fn texts_of(
     for text in rows {
         texts.append_option(text.transpose()?);
         if texts.values_slice().len() > VALUES_BYTES_MAX {
-            return exec_err!("{function}() gives more than {VALUES_BYTES_MAX} bytes");
+            return exec_err!("{function}() returns more than {VALUES_BYTES_MAX} bytes");
         }
     }
     Ok(std::sync::Arc::new(texts.finish()))
 }
 
-/// What an argument meant in the row before: patterns, units and zones are mostly the same in all rows.
+/// A one-entry cache for a parsed argument. Patterns, units and time zones are usually the same in every row.
 pub(super) struct LastParsed<'a, T>(Option<(&'a str, T)>);
 
 impl<'a, T> LastParsed<'a, T> {
@@ -96,11 +97,12 @@ impl<'a, T> LastParsed<'a, T> {
     }
 }
 
-/// An error on its way through DataFusion, so that it is told as it would be without the planner.
+/// Wraps an error so that it passes through DataFusion and reaches the client exactly as it would without the planner.
 pub(crate) fn own_error(error: kalam_sql::Error) -> DataFusionError {
     DataFusionError::External(Box::new(Error::Sql(error)))
 }
 
+/// The adapter that makes a [`Kernel`] a DataFusion function, with cancellation and memory accounting.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Function<K> {
     kernel: K,

@@ -1,4 +1,4 @@
-//! Functions of text with PostgreSQL's meaning.
+//! String functions with PostgreSQL's semantics.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use datafusion::common::{Result, exec_err, plan_err};
 use super::date_time::as_times;
 use super::kernel::{Kernel, as_texts, own_error, texts_of};
 
-/// `upper`, letter by letter. DataFusion's makes `SS` of `ß`.
+/// `upper`, which maps one character at a time. DataFusion's version turns `ß` into `SS`.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Upper;
 
@@ -33,7 +33,7 @@ impl Kernel for Upper {
     }
 }
 
-/// A TIMESTAMP that is joined to text.
+/// The function that formats a TIMESTAMP for concatenation with a string.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct TimestampInText;
 
@@ -55,8 +55,8 @@ impl Kernel for TimestampInText {
     }
 }
 
-/// `similar_to_escape(pattern, escape)`: the regular expression that a pattern of SIMILAR TO means. DataFusion takes the
-/// pattern itself for one.
+/// `similar_to_escape(pattern, escape)`, which translates a SIMILAR TO pattern into a regular expression. DataFusion
+/// would use the pattern as a regular expression without translating it.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct SimilarToEscape;
 
@@ -67,7 +67,7 @@ impl Kernel for SimilarToEscape {
 
     fn result_type(&self, types: &[ArrowType]) -> Result<ArrowType> {
         if types.len() != 2 || !types.iter().all(|own| own.is_string() || own.is_null()) {
-            return plan_err!("SIMILAR TO takes a pattern and an escape character as text");
+            return plan_err!("the pattern and the escape character of SIMILAR TO must be strings");
         }
         Ok(ArrowType::Utf8)
     }
@@ -88,13 +88,13 @@ fn regular_expression(pattern: &str, escape: &str) -> Result<String> {
         return exec_err!("ESCAPE takes one character");
     };
     let mut regex = String::from("^(?:");
-    // Two inside of `[[:alpha:]]`.
+    // The depth is 2 inside `[[:alpha:]]`.
     let mut open_brackets = 0;
     let mut characters = pattern.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
             _ if Some(character) == escape => match characters.next() {
-                // A class such as `\d`.
+                // A character class such as `\d`.
                 Some(letter) if letter.is_ascii_alphabetic() => regex.extend(['\\', letter]),
                 Some(itself) => regex.push_str(&regex::escape(itself.encode_utf8(&mut [0; 4]))),
                 None => {

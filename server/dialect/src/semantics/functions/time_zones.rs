@@ -1,5 +1,7 @@
-//! `time AT TIME ZONE zone`, or `timezone(zone, time)`: a DATETIME becomes what clocks show there, and a TIMESTAMP the
-//! DATETIME at which they show it.
+//! `time AT TIME ZONE zone` and `timezone(zone, time)`.
+//!
+//! A DATETIME is converted to the local time in the zone. A TIMESTAMP is interpreted as a local time in the zone and
+//! converted to a DATETIME.
 
 use arrow::array::ArrayRef;
 use arrow::array::timezone::Tz;
@@ -12,9 +14,10 @@ use kalam_store::arrow_types::arrow_type;
 use super::date_time::{DAY_MICROS, SECOND_MICROS, TIMESTAMP, as_times, calendar, times_of};
 use super::kernel::{Kernel, LastParsed, as_texts};
 
-/// Up to here the table of zones lists the changes to and from summer time.
+/// The last year for which the time zone database lists daylight saving time transitions.
 const LISTED_YEAR_MAX: i32 = 2099;
 
+/// The function behind both spellings.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct AtTimeZone;
 
@@ -52,7 +55,7 @@ impl Kernel for AtTimeZone {
 
 fn zone(name: &str) -> Result<Tz> {
     name.parse().or_else(|_| name.to_ascii_uppercase().parse()).map_err(|_| {
-        exec_datafusion_err!("time zone not found: '{name:.60}'; write one like 'Europe/Berlin', 'UTC' or '+02:00'")
+        exec_datafusion_err!("time zone not found: '{name:.60}'; use one such as 'Europe/Berlin', 'UTC' or '+02:00'")
     })
 }
 
@@ -60,7 +63,8 @@ fn to_local(utc: i64, zone: &Tz) -> Result<i64> {
     Ok(utc + offset_micros(utc, zone)?)
 }
 
-/// As in PostgreSQL, an hour that clocks show twice is the later one, and one that they skip has the offset from before.
+/// Converts a local time to UTC. As in PostgreSQL, an ambiguous time means the later instant, and a skipped time uses
+/// the offset from before the transition.
 fn from_local(local: i64, zone: &Tz) -> Result<i64> {
     let after = offset_micros(local.saturating_add(DAY_MICROS), zone)?;
     if offset_micros(local - after, zone)? == after {
@@ -74,7 +78,8 @@ fn offset_micros(utc: i64, zone: &Tz) -> Result<i64> {
     Ok(i64::from(offset.fix().local_minus_utc()) * SECOND_MICROS)
 }
 
-/// Rules such as "the last Sunday of March" give the same in each year in which the date has the same weekday.
+/// Maps a time after [`LISTED_YEAR_MAX`] to a listed year in which its date falls on the same weekday. Rules such as
+/// "the last Sunday of March" have the same effect in both years.
 fn in_listed_year(time: NaiveDateTime) -> NaiveDateTime {
     if time.year() <= LISTED_YEAR_MAX {
         return time;

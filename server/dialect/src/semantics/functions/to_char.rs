@@ -1,5 +1,6 @@
-//! `to_char(value, pattern)` with PostgreSQL's patterns, in English and UTC. A pattern of a time with `%Y` or the like in
-//! it is one of strftime.
+//! `to_char(value, pattern)` with PostgreSQL's format patterns, in English and in UTC.
+//!
+//! A date or time pattern that contains a specifier such as `%Y` is treated as a `strftime` format instead.
 
 mod number_patterns;
 mod time_patterns;
@@ -14,9 +15,10 @@ use super::kernel::{Kernel, LastParsed, as_texts, converted, texts_of};
 use number_patterns::NumberPattern;
 use time_patterns::{Parts, TimePattern};
 
-/// The text of one row is at most some times as long as its pattern.
+/// The maximum length of a pattern. It also limits the output, which is at most a few times as long as the pattern.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
 
+/// The function `to_char`.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct ToChar;
 
@@ -33,7 +35,7 @@ impl Kernel for ToChar {
             {
                 Ok(ArrowType::Utf8)
             }
-            _ => plan_err!("to_char takes a time, an interval or a number, and a pattern"),
+            _ => plan_err!("to_char takes a date or time, an interval or a number, and a pattern"),
         }
     }
 
@@ -113,7 +115,7 @@ fn parts_of(values: &ArrayRef) -> Result<Vec<Option<Parts>>> {
     }
 }
 
-/// Whether the pattern is one of strftime, or the name of a form for differences of times.
+/// Returns whether the pattern is a `strftime` format or the name of one of Arrow's duration formats.
 fn is_for_arrow(pattern: &str) -> bool {
     let is_specifier = |rest: &str| {
         rest.starts_with(|next: char| next.is_ascii_alphanumeric() || "-_.:+".contains(next))
@@ -138,7 +140,7 @@ fn written_by_arrow(values: &ArrayRef, row: usize, pattern: &str) -> Result<Stri
         .try_to_string()?)
 }
 
-/// Takes `word` off the front of a pattern, if it stands there in capitals or in small letters.
+/// Consumes `word` from the start of a pattern, if it appears there in upper or lower case.
 fn eat(rest: &mut &str, word: &str) -> bool {
     let after = rest
         .strip_prefix(word)
@@ -146,7 +148,7 @@ fn eat(rest: &mut &str, word: &str) -> bool {
     after.map(|after| *rest = after).is_some()
 }
 
-/// Takes what stands for itself off the front of a pattern: text in double quotes, or one character.
+/// Consumes literal text from the start of a pattern: a string in double quotes, or a single character.
 fn eat_text(rest: &mut &str) -> String {
     let mut characters = rest.chars();
     let mut text = String::new();
@@ -167,7 +169,7 @@ fn eat_text(rest: &mut &str) -> String {
     text
 }
 
-/// What follows the digits of an ordinal number in English.
+/// Returns the English ordinal suffix for a number.
 fn ordinal_suffix(digits: &str) -> &'static str {
     match digits.as_bytes() {
         [.., b'1', _] => "th",
@@ -178,7 +180,7 @@ fn ordinal_suffix(digits: &str) -> &'static str {
     }
 }
 
-/// `text` in the letters of a pattern: `MONTH`, `Month` or `month`.
+/// Returns `text` in the letter case of a pattern such as `MONTH`, `Month` or `month`.
 fn in_case_of(pattern: &str, text: &str) -> String {
     if !pattern.contains(char::is_lowercase) {
         text.to_ascii_uppercase()

@@ -1,4 +1,4 @@
-//! Vectors written as strings, and `<=>` as pgvector's cosine distance.
+//! Vector literals written as strings, and the operator `<=>` as pgvector's cosine distance.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 
 use super::kernel::{Kernel, as_texts, own_error};
 
-/// Plans `<=>` if an operand is an EMBEDDING. For other operands it stays DataFusion's null-safe equality.
+/// The expression planner for `<=>` when an operand is an EMBEDDING. For other operands, `<=>` remains DataFusion's
+/// null-safe equality.
 #[derive(Debug)]
 pub(crate) struct CosineOperator;
 
@@ -34,8 +35,10 @@ impl ExprPlanner for CosineOperator {
     }
 }
 
-/// Parses a string such as `'[1, 0.5]'`. Every vector argument is wrapped in it, because the type of a parameter is not yet known when
-/// a query is planned. Once types are settled, the call is removed from arguments that are lists already.
+/// The function that parses a string such as `'[1, 0.5]'` into a vector.
+///
+/// Every vector argument is wrapped in it, because the type of a parameter is not yet known when a query is planned.
+/// After type resolution, the call is removed from arguments that are already lists.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct VectorArgument;
 

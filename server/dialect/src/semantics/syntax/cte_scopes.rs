@@ -1,28 +1,29 @@
-//! Which queries of WITH a name can mean at a place of a statement.
+//! Tracks which common table expressions (CTEs) are in scope at each point of a statement.
 
 use datafusion::sql::sqlparser::ast::{ObjectName, Query};
 
 use super::from_sources::columns_of;
 use crate::common::identifiers::folded;
 
-/// A query of WITH.
+/// A CTE, which is a query named by WITH.
 #[derive(Debug)]
 pub(super) struct Cte {
     name: String,
-    /// `None` if only the planner knows them.
+    /// The column names, or `None` if they are not known before planning.
     pub columns: Option<Vec<String>>,
 }
 
-/// The queries that a place is inside of, from the outermost. Each is entered before what is in it, in the order of the
-/// text: those of its WITH first.
+/// The stack of enclosing queries, outermost first. Queries are entered in source order, so the CTEs of a query are
+/// entered before its other subqueries.
 #[derive(Debug, Default)]
 pub(super) struct Scopes(Vec<Scope>);
 
+/// The CTEs that one query defines.
 #[derive(Debug)]
 struct Scope {
     ctes: Vec<Cte>,
     is_recursive: bool,
-    /// Queries directly in this one that have been entered.
+    /// The number of direct subqueries that have been entered so far.
     entered: usize,
 }
 
@@ -48,7 +49,7 @@ impl Scopes {
         self.0.pop();
     }
 
-    /// The query of WITH that `name` means in the query entered last.
+    /// Returns the CTE that `name` refers to in the innermost query.
     pub fn find(&self, name: &ObjectName) -> Option<&Cte> {
         let [part] = name.0.as_slice() else {
             return None;
@@ -67,7 +68,7 @@ impl Scopes {
 }
 
 impl Scope {
-    /// A query of WITH sees those before it, and itself if it is recursive.
+    /// Returns how many CTEs the current subquery can see. A CTE sees the earlier ones, and itself if it is recursive.
     fn visible_inside(&self) -> usize {
         let before = self.entered - usize::from(!self.is_recursive);
         before.min(self.ctes.len())

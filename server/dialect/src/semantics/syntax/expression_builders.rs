@@ -1,4 +1,4 @@
-//! Builds expressions of a syntax tree, and takes them apart.
+//! Helpers that build and destructure expressions of the syntax tree.
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Value,
@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::common::identifiers::folded;
 
-/// The name and the arguments of a call.
+/// Returns the name and the arguments of a function call.
 pub(super) fn call_parts(expr: &mut Expr) -> Option<(String, Vec<&mut Expr>)> {
     let Expr::Function(function) = expr else {
         return None;
@@ -34,6 +34,7 @@ pub(super) fn binary(left: Expr, op: BinaryOperator, right: Expr) -> Expr {
     }
 }
 
+/// Moves an expression out and leaves NULL in its place.
 pub(super) fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::value(Value::Null))
 }

@@ -1,4 +1,4 @@
-//! Reads FROM: what it offers, with the conditions of its joins made ready.
+//! Analyzes a FROM clause: collects the columns that it provides, and resolves the conditions of its joins.
 
 use datafusion::sql::sqlparser::ast::{
     Expr, JoinConstraint, JoinOperator, ObjectName, TableAlias, TableAliasColumnDef, TableFactor,
@@ -12,7 +12,7 @@ use super::{Relations, using_columns};
 use crate::common::identifiers::folded;
 use crate::error::Error;
 
-/// Whether some tables are joined by the names of columns.
+/// Returns whether the clause contains a USING or NATURAL join.
 pub(super) fn joins_by_name(from: &mut TableWithJoins) -> bool {
     has_join(from, &|constraint| {
         matches!(
@@ -22,7 +22,7 @@ pub(super) fn joins_by_name(from: &mut TableWithJoins) -> bool {
     })
 }
 
-/// Whether the constraint of any join, nested ones included, satisfies `is_wanted`.
+/// Returns whether the constraint of any join, including nested joins, satisfies `is_wanted`.
 pub fn has_join(from: &mut TableWithJoins, is_wanted: &impl Fn(&JoinConstraint) -> bool) -> bool {
     let nested = |factor: &mut TableFactor| match factor {
         TableFactor::NestedJoin {
@@ -37,15 +37,15 @@ pub fn has_join(from: &mut TableWithJoins, is_wanted: &impl Fn(&JoinConstraint) 
         })
 }
 
-/// Reads one FROM after the other.
+/// The state for analyzing the comma-separated items of one FROM clause.
 pub(super) struct FromReader<'a, R> {
     pub relations: &'a R,
     pub scopes: &'a Scopes,
-    /// Tables show `_seq`.
+    /// Whether tables expose `_seq`.
     pub offers_seq: bool,
-    /// Names of columns matter.
+    /// Whether the clause has a USING or NATURAL join, so that column names must be looked up.
     pub by_name: bool,
-    /// Rows may come without a partner.
+    /// Whether a USING or NATURAL outer join was found.
     pub has_outer: bool,
 }
 
@@ -122,7 +122,7 @@ impl<R: Relations> FromReader<'_, R> {
                     None => return Ok(parts),
                     Some(_) if parts.iter().any(has_seq) => {
                         return Err(Error::unsupported(
-                            "a name for a whole JOIN in a statement that names _seq",
+                            "an alias for a whole JOIN in a statement that mentions _seq",
                         )
                         .into());
                     }
@@ -152,7 +152,7 @@ impl<R: Relations> FromReader<'_, R> {
                     let names = alias.columns.iter().map(|column| folded(&column.name));
                     columns = Some(names.collect());
                     if has_seq {
-                        // The planner wants a name for each column.
+                        // DataFusion requires an alias for every column.
                         alias.columns.push(TableAliasColumnDef {
                             name: quoted(SEQ_COLUMN),
                             data_type: None,
@@ -171,7 +171,7 @@ impl<R: Relations> FromReader<'_, R> {
     }
 }
 
-/// A source of which only the planner knows the columns.
+/// Returns a source whose columns are not known before planning.
 fn unknown(qualifier: Option<ObjectName>) -> Source {
     Source {
         qualifier,
@@ -181,12 +181,12 @@ fn unknown(qualifier: Option<ObjectName>) -> Source {
     }
 }
 
-/// What NATURAL means for these two.
+/// Returns the USING constraint that is equivalent to a NATURAL join of the two sides.
 fn natural(left: &[Part], right: &[Part]) -> Result<JoinConstraint, Error> {
     let Some(names) = from_sources::common(left, right) else {
         return Err(Error::Unsupported {
             what: "NATURAL JOIN of a subquery with `*`".to_owned(),
-            hint: Some("name the columns with USING".to_owned()),
+            hint: Some("list the join columns with USING".to_owned()),
         });
     };
     if names.is_empty() {
@@ -196,7 +196,7 @@ fn natural(left: &[Part], right: &[Part]) -> Result<JoinConstraint, Error> {
     Ok(JoinConstraint::Using(names.collect()))
 }
 
-/// Which sides of a join `*` shows.
+/// The sides of a join whose columns `*` includes.
 enum Shown {
     Left,
     Right,

@@ -1,4 +1,4 @@
-//! What a query reads, in the order in which `*` shows it, and which columns USING has joined into one.
+//! The sources of a FROM clause in the order in which `*` expands them, and the columns that USING has merged.
 
 use datafusion::sql::sqlparser::ast::{
     Expr, Ident, ObjectName, Query, SelectItem, SetExpr, TableAlias,
@@ -6,37 +6,38 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::common::identifiers::folded;
 
-/// A piece of what `*` shows.
+/// One element of the expansion of `*`.
 #[derive(Debug)]
 pub(super) enum Part {
     Merged(Merged),
     Source(Source),
 }
 
-/// A column of USING: one for those of both sides.
+/// A USING column, which replaces the columns of that name on both sides of the join.
 #[derive(Debug)]
 pub(super) struct Merged {
     pub name: String,
-    /// `None` if several subqueries may have it.
+    /// The expression for the column, or `None` if it may come from any of several subqueries.
     pub value: Option<Box<Expr>>,
-    /// It is known which columns of the sources it stands for.
+    /// Whether the underlying column is known on both sides.
     pub is_placed: bool,
 }
 
-/// Something after FROM.
+/// A table, subquery or table function in a FROM clause.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// What its columns are named after.
+    /// The table name or alias that qualifies its columns.
     pub qualifier: Option<ObjectName>,
-    /// Those that `*` shows, or `None` if only the planner knows them.
+    /// The columns that `*` includes, or `None` if they are not known before planning.
     pub columns: Option<Vec<String>>,
-    /// Whether it has `_seq` besides.
+    /// Whether the source also exposes `_seq`.
     pub has_seq: bool,
-    /// Columns that are shown as merged ones.
+    /// The columns that a [`MergedColumn`] has replaced.
     pub merged: Vec<String>,
 }
 
 impl Source {
+    /// Returns whether the source has an unmerged column `name`, or `None` if its columns are not known.
     fn has(&self, name: &str) -> Option<bool> {
         if self.merged.iter().any(|merged| merged == name) {
             return Some(false);
@@ -46,7 +47,7 @@ impl Source {
     }
 }
 
-/// How the rows of two sides come together.
+/// The kind of a join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Joining {
     Inner,
@@ -55,7 +56,7 @@ pub(super) enum Joining {
     Full,
 }
 
-/// Both sides of a join by the columns `names`: these first, as SQL has it.
+/// Combines both sides of a join `USING (names)`. The merged columns come first, as the SQL standard requires.
 pub(super) fn merge(
     mut left: Vec<Part>,
     mut right: Vec<Part>,
@@ -85,7 +86,8 @@ pub(super) fn merge(
     parts
 }
 
-/// Takes the column out of what `*` shows of `parts`; `None` if it is not known whose it is.
+/// Removes a column from the expansion of `parts` and returns its expression. Returns `None` if its source is not
+/// known.
 fn take(parts: &mut Vec<Part>, name: &str) -> Option<Expr> {
     let merged = |part: &Part| matches!(part, Part::Merged(merged) if merged.name == name);
     if let Some(at) = parts.iter().position(merged) {
@@ -121,7 +123,8 @@ fn take(parts: &mut Vec<Part>, name: &str) -> Option<Expr> {
     Some(Expr::CompoundIdentifier(column))
 }
 
-/// The columns that both sides have, in the order of the left one. `None` if some are not known.
+/// Returns the columns that both sides have, in the order of the left side. Returns `None` if some columns are not
+/// known.
 pub(super) fn common(left: &[Part], right: &[Part]) -> Option<Vec<String>> {
     let right = names(right)?;
     let mut common = names(left)?;
@@ -147,12 +150,12 @@ fn names(parts: &[Part]) -> Option<Vec<String>> {
     Some(names)
 }
 
-/// What an unqualified name of a column means if it is one of USING.
+/// The result of resolving an unqualified column name against the USING columns.
 pub(super) enum Meaning<'a> {
-    /// Another one, or one that the planner has to find.
+    /// The name is not a USING column, or DataFusion has to resolve it.
     Other,
     Merged(&'a Expr),
-    /// There is another of its name.
+    /// The name is a USING column, but another column has the same name.
     Ambiguous,
 }
 
@@ -177,7 +180,7 @@ pub(super) fn meaning<'a>(parts: &'a [Part], name: &str) -> Meaning<'a> {
     }
 }
 
-/// The columns of a subquery, as far as its text tells them.
+/// Returns the column names of a subquery, if they can be derived from its syntax alone.
 pub(super) fn columns_of(query: &Query, alias: Option<&TableAlias>) -> Option<Vec<String>> {
     match alias {
         Some(alias) if !alias.columns.is_empty() => {
@@ -197,7 +200,7 @@ fn columns_of_body(body: &SetExpr) -> Option<Vec<String>> {
     }
 }
 
-/// The name of a result column; `None` for wildcards.
+/// Returns the name of a result column, or `None` for a wildcard.
 pub(super) fn name_of(item: &SelectItem) -> Option<String> {
     match item {
         SelectItem::ExprWithAlias { alias, .. } => Some(folded(alias)),

@@ -1,4 +1,4 @@
-//! Names for subqueries and result columns that have none.
+//! Generates names for unnamed subqueries and result columns.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
@@ -12,9 +12,12 @@ use kalam_sql::plain::NAME_CHARS_MAX;
 
 use crate::common::identifiers::folded;
 
-/// Names the subqueries after FROM that have none. DataFusion 55 takes equal projections that follow directly upon each
-/// other for one, so that `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM …)` would add 1 only once; a name keeps them
-/// apart.
+/// Gives an alias to every subquery in FROM that has none.
+///
+/// This works around a DataFusion 55 bug that collapses identical consecutive projections into one:
+/// `SELECT i + 1 AS i FROM (SELECT i + 1 AS i FROM t)` adds 1 only once. An alias keeps the projections apart.
+///
+/// Upstream: <https://github.com/apache/datafusion/pull/24686>
 pub fn name_subqueries(query: &mut Query) {
     struct Names(usize);
     impl VisitorMut for Names {
@@ -39,13 +42,16 @@ pub fn name_subqueries(query: &mut Query) {
     let _ = VisitMut::visit(query, &mut Names(0));
 }
 
-/// Names the result columns, also of subqueries, that would have the name of another, which the planner refuses: those that
-/// repeat one before them, and those that ask a subquery, since its text is no part of the planner's names.
+/// Names the result columns that would otherwise get duplicate names, which DataFusion rejects. It also does so in
+/// subqueries.
+///
+/// These are columns that repeat an earlier one, and columns that contain a subquery, because DataFusion leaves the
+/// text of a subquery out of the names that it generates.
 pub(super) fn tell_columns_apart(query: &mut Query) {
     struct Numbers;
     impl VisitorMut for Numbers {
         type Break = ();
-        // Before what is inside, which is part of the name.
+        // This runs before nested queries are rewritten, because their original text is part of the name.
         fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
             let mut uses = BTreeMap::new();
             for item in &mut select.projection {
@@ -66,7 +72,7 @@ pub(super) fn tell_columns_apart(query: &mut Query) {
     let _ = VisitMut::visit(query, &mut Numbers);
 }
 
-/// Gives each result column without a name its text as name.
+/// Names each unnamed result column after its SQL text.
 pub(super) fn name_columns(body: &mut SetExpr) {
     let select = match body {
         SetExpr::Select(select) => select,
@@ -91,7 +97,7 @@ fn named(expr: Expr, name: String) -> SelectItem {
     }
 }
 
-/// A result column without a name, and its text, if that can be the name.
+/// Returns the expression and SQL text of an unnamed result column, if the text can serve as its name.
 fn unnamed(item: &SelectItem) -> Option<(&Expr, String)> {
     let SelectItem::UnnamedExpr(expr) = item else {
         return None;
@@ -108,8 +114,8 @@ fn unnamed(item: &SelectItem) -> Option<(&Expr, String)> {
     is_name.then_some((expr, name.0))
 }
 
-/// The beginning of a text. It fails when that is full, so that subqueries inside of each other are not written again with
-/// each level.
+/// A buffer for the start of an expression's text. Writing fails once it is full, so nested subqueries are not
+/// formatted in full again at every level.
 #[derive(Default)]
 struct Name(String);
 
@@ -135,7 +141,7 @@ fn asks_query(expr: &Expr) -> bool {
     expr.visit(&mut Queries).is_break()
 }
 
-/// `unnest` of a struct gives several columns, which cannot share a name.
+/// Returns whether `expr` calls `unnest`. Unnesting a struct produces several columns, which cannot share one name.
 fn mentions_unnest(expr: &Expr) -> bool {
     struct Unnest;
     impl Visitor for Unnest {

@@ -1,4 +1,7 @@
-//! Clauses that DataFusion would read and ignore, refused by name, and ESCAPE in the one form that it runs.
+//! Rejects clauses of function calls that DataFusion would parse and then silently ignore, such as FILTER on a scalar
+//! function.
+//!
+//! It also rewrites `LIKE … ESCAPE` to use a backslash, the only escape character that DataFusion supports.
 
 use std::ops::ControlFlow;
 
@@ -10,21 +13,21 @@ use datafusion::sql::sqlparser::ast::{
 use crate::common::identifiers::folded;
 use crate::error::Error;
 
-/// The escape character of patterns that name none.
+/// The default escape character of LIKE patterns.
 const ESCAPE: char = '\\';
 
-/// How a function treats what is written around its arguments.
+/// The kind of a function, which determines the clauses that a call may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FunctionKind {
-    /// Gives a value for each row by itself.
+    /// A function that computes a value from a single row.
     Scalar,
-    /// With OVER it looks at every row of its window. Some are aggregates without.
+    /// A window function. Some of these can also be called as aggregates, without OVER.
     Window,
-    /// DataFusion itself says what these do not take.
+    /// An aggregate function. DataFusion itself rejects the clauses that these do not support.
     Aggregate,
 }
 
-/// Makes `query` one of which the planner understands every clause.
+/// Rejects the clauses that DataFusion would ignore, and rewrites ESCAPE.
 pub fn settle(query: &mut Query, kind_of: impl Fn(&str) -> FunctionKind) -> Result<(), Error> {
     match query.visit(&mut Clauses(kind_of)) {
         ControlFlow::Continue(()) => Ok(()),
@@ -32,6 +35,7 @@ pub fn settle(query: &mut Query, kind_of: impl Fn(&str) -> FunctionKind) -> Resu
     }
 }
 
+/// The visitor that checks each expression. It holds the function that classifies function names.
 struct Clauses<F>(F);
 
 impl<F: Fn(&str) -> FunctionKind> VisitorMut for Clauses<F> {
@@ -109,7 +113,7 @@ fn ignored_by_scalars(function: &Function) -> Option<&'static str> {
     })
 }
 
-/// Brings a pattern with an escape character of its own into the form without one.
+/// Rewrites a pattern with a custom escape character into an equivalent pattern with the default one.
 fn unescape(pattern: &mut Expr, escape_char: &mut Option<ValueWithSpan>) -> Result<(), Error> {
     let Some(Value::SingleQuotedString(written)) = escape_char.as_ref().map(|one| &one.value)
     else {
@@ -132,7 +136,7 @@ fn unescape(pattern: &mut Expr, escape_char: &mut Option<ValueWithSpan>) -> Resu
     }) = pattern
     else {
         return Err(Error::unsupported(format!(
-            "ESCAPE after the pattern `{pattern}`, which is no text constant,"
+            "ESCAPE after the pattern `{pattern}`, which is not a string literal,"
         )));
     };
     *text = with_default_escape(text, escape);
@@ -145,7 +149,7 @@ fn with_default_escape(pattern: &str, escape: char) -> String {
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         let literal = if character == escape {
-            // At the end it stands for itself.
+            // An escape character at the end of the pattern matches itself.
             characters.next().unwrap_or(escape)
         } else if matches!(character, '%' | '_') {
             rewritten.push(character);

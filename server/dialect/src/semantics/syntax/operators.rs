@@ -1,5 +1,8 @@
-//! Operators and literals to which DataFusion gives another meaning than PostgreSQL, spelled out as calls and plain
+//! Rewrites operators and literals that DataFusion interprets differently from PostgreSQL into function calls and plain
 //! comparisons.
+//!
+//! These are `^`, the vector distance operators, AT TIME ZONE, SIMILAR TO, row comparisons and literals with an
+//! exponent.
 
 use std::ops::ControlFlow;
 
@@ -14,7 +17,8 @@ use super::row_comparisons::RowComparisons;
 use super::series_in_select;
 use crate::error::Error;
 
-/// Comes after the result columns have got their names, which are what was written.
+/// Rewrites the operators of `query`. It must run after the result columns were named, so that their names show the
+/// original SQL.
 pub fn spell_out(query: &mut Query) -> Result<(), Error> {
     query
         .visit(&mut Operators::default())
@@ -22,6 +26,7 @@ pub fn spell_out(query: &mut Query) -> Result<(), Error> {
         .map_or(Ok(()), Err)
 }
 
+/// The visitor that performs the rewrites.
 #[derive(Default)]
 struct Operators {
     rows: RowComparisons,
@@ -35,7 +40,7 @@ impl VisitorMut for Operators {
         ControlFlow::Continue(())
     }
 
-    // Before its parts, so that a number is seen with its sign.
+    // This runs before the children are visited, so that a number is seen together with its sign.
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
         if let Some(call) = as_call(expr) {
             *expr = call;
@@ -114,7 +119,7 @@ fn as_call(expr: &mut Expr) -> Option<Expr> {
     })
 }
 
-/// Lets vector functions take strings.
+/// Wraps the arguments of vector functions, so that they accept strings.
 fn mark_vector_arguments(expr: &mut Expr) {
     if let Some((name, arguments)) = call_parts(expr)
         && VectorMetric::of_function(&name).is_some()
@@ -125,7 +130,7 @@ fn mark_vector_arguments(expr: &mut Expr) {
     }
 }
 
-/// Lets lists and items with different digits pass the planner's first look at them.
+/// Wraps lists and their elements, so that decimals of different precisions pass DataFusion's early type check.
 fn mark_list_arguments(expr: &mut Expr) {
     let is_list = |side: &Expr| matches!(side, Expr::Array(_));
     let arguments: Vec<&mut Expr> = match expr {
@@ -157,7 +162,7 @@ fn mark_list_arguments(expr: &mut Expr) {
     }
 }
 
-/// The digits of a number that is a DOUBLE.
+/// Returns the digits of a numeric literal whose type is DOUBLE.
 fn double_digits(expr: &Expr) -> Option<&str> {
     match expr {
         Expr::Value(ValueWithSpan {
@@ -168,7 +173,8 @@ fn double_digits(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// NOW() is a TIMESTAMP here, but it means an instant: in a zone it is what clocks show there.
+/// Casts NOW() and similar calls to DATETIME. NOW() has the type TIMESTAMP, but it denotes an instant, so AT TIME ZONE
+/// must convert it to local time.
 fn now_as_datetime(time: &mut Expr) {
     match time {
         Expr::Nested(inner) => now_as_datetime(inner),

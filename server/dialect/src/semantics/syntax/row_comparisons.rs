@@ -1,5 +1,6 @@
-//! Comparisons of rows, `(a, b) < (1, 2)`, as comparisons of their values. To DataFusion a row is a struct, in which NULL
-//! is a value like any other.
+//! Expands row comparisons such as `(a, b) < (1, 2)` into comparisons of the individual values.
+//!
+//! DataFusion treats a row as a struct, in which NULL compares like an ordinary value.
 
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator as Op, Expr, UnaryOperator};
 use kalam_sql::balanced;
@@ -7,19 +8,20 @@ use kalam_sql::balanced;
 use super::expression_builders::{binary, call_parts, take};
 use crate::error::Error;
 
-/// Values of rows that are compared by their order. Each makes the expression two levels deeper.
+/// The maximum number of values in an ordering comparison. Each value makes the expression two levels deeper.
 const ORDERED_VALUES_MAX: usize = 32;
 
-/// Bytes of SQL that spelling out may repeat in one query: rows inside of rows would double it with each level.
+/// The maximum amount of SQL that the expansion may duplicate in one query. Nested rows double it at each level.
 const REPEATED_BYTES_MAX: usize = 1 << 20;
 
+/// The expansion state of one query.
 #[derive(Default)]
 pub(super) struct RowComparisons {
     repeated_bytes: usize,
 }
 
 impl RowComparisons {
-    /// Leaves every other expression as it is.
+    /// Expands `expr` if it is a row comparison, and leaves any other expression unchanged.
     pub fn spell_out(&mut self, expr: &mut Expr) -> Result<(), Error> {
         let (plain, negated) = match expr {
             Expr::BinaryOp {
@@ -92,11 +94,11 @@ impl RowComparisons {
         };
         if pairs.len() > ORDERED_VALUES_MAX {
             return Err(too_many(
-                "values in rows that are compared by their order",
+                "values in a row comparison with <, <=, > or >=",
                 ORDERED_VALUES_MAX,
             ));
         }
-        let last = plain(pairs.next_back().expect("a row has a value"));
+        let last = plain(pairs.next_back().expect("a row has at least one value"));
         pairs.try_rfold(last, |rest, (left, right)| {
             let decides = binary(self.repeat(&left)?, strict.clone(), self.repeat(&right)?);
             Ok(binary(
@@ -118,11 +120,12 @@ impl RowComparisons {
         ))
     }
 
+    /// Clones an expression and counts it against [`REPEATED_BYTES_MAX`].
     fn repeat(&mut self, expr: &Expr) -> Result<Expr, Error> {
         self.repeated_bytes += expr.to_string().len();
         if self.repeated_bytes > REPEATED_BYTES_MAX {
             return Err(too_many(
-                "bytes that comparisons of rows repeat",
+                "bytes of SQL duplicated by row comparisons",
                 REPEATED_BYTES_MAX,
             ));
         }
@@ -134,7 +137,7 @@ fn too_many(what: &'static str, max: usize) -> Error {
     kalam_sql::Error::TooMany { what, max }.into()
 }
 
-/// `(a, b)` or `ROW(a, b)`.
+/// Returns whether `expr` is `(a, b)` or `ROW(a, b)`.
 fn is_row(expr: &Expr) -> bool {
     match expr {
         Expr::Nested(inner) => is_row(inner),
@@ -160,7 +163,7 @@ fn values(row: Expr) -> Vec<Expr> {
     }
 }
 
-/// Whether `test` holds for all values of the row.
+/// Builds the condition that `test` holds for every value of the row.
 fn each(row: Expr, test: fn(Box<Expr>) -> Expr) -> Expr {
     balanced(
         values(row).into_iter().map(Box::new).map(test).collect(),

@@ -1,10 +1,11 @@
-//! `generate_series` among the columns of a SELECT gives a row for each value, where DataFusion's gives one list.
+//! Makes `generate_series` in a SELECT list return one row per value, as in PostgreSQL. DataFusion's version returns a
+//! single list.
 
 use datafusion::sql::sqlparser::ast::{Expr, Select, SelectItem};
 
 use super::expression_builders::{call, call_parts, take};
 
-/// Names, or parts of names, of the functions to which the series stays a list.
+/// Substrings of the names of functions that take a list. A series that is passed to one of them remains a list.
 const TAKE_LISTS: [&str; 9] = [
     "array",
     "list",

@@ -1,5 +1,7 @@
-//! Columns of USING by their bare name. The planner takes one of the joined columns for it, which may be NULL after an
-//! outer join, or looks for it outside of the query. So the name is replaced by what it stands for.
+//! Resolves unqualified references to USING columns.
+//!
+//! DataFusion resolves such a name to one of the two joined columns, which may be NULL after an outer join, or looks
+//! for it in an outer query. This module replaces the name with the expression for the merged column.
 
 use std::ops::ControlFlow;
 
@@ -11,14 +13,14 @@ use super::from_sources::{Meaning, Part, meaning, name_of, quoted};
 use crate::common::identifiers::folded;
 use crate::error::Error;
 
-/// Replaces the names in what follows SELECT, and in ORDER BY.
+/// Replaces the names in the clauses of a SELECT and in its ORDER BY.
 pub(super) fn resolve_select(
     select: &mut Select,
     order_by: Option<&mut OrderBy>,
     parts: &[Part],
 ) -> Result<(), Error> {
     let shown = select.projection.iter().map(name_of).collect();
-    // The conditions of joins have been seen to, each with what it joins.
+    // Join conditions were already resolved, each against the tables that it joins.
     let from = std::mem::take(&mut select.from);
     for item in &mut select.projection {
         name(item, parts)?;
@@ -26,13 +28,13 @@ pub(super) fn resolve_select(
     resolve(select, parts)?;
     select.from = from;
     match (order_by, shown) {
-        // ORDER BY means result columns first.
+        // In ORDER BY, the names of result columns take precedence.
         (Some(order_by), Some(shown)) => visit(order_by, parts, shown),
         _ => Ok(()),
     }
 }
 
-/// A result column keeps its name when something else than a column takes its place.
+/// Resolves a result column that is a bare USING column, and keeps its name.
 fn name(item: &mut SelectItem, parts: &[Part]) -> Result<(), Error> {
     let SelectItem::UnnamedExpr(Expr::Identifier(column)) = item else {
         return Ok(());
@@ -44,7 +46,7 @@ fn name(item: &mut SelectItem, parts: &[Part]) -> Result<(), Error> {
     Ok(())
 }
 
-/// `value` as a result column.
+/// Returns `value` as a result column called `name`.
 pub(super) fn shown(value: Expr, name: &str) -> SelectItem {
     match value {
         Expr::CompoundIdentifier(_) => SelectItem::UnnamedExpr(value),
@@ -55,7 +57,7 @@ pub(super) fn shown(value: Expr, name: &str) -> SelectItem {
     }
 }
 
-/// Replaces the names in `node`, but for those in queries inside of it, where they may mean something else.
+/// Replaces the names in `node`, except in its subqueries, where they may refer to something else.
 pub(super) fn resolve(node: &mut impl VisitMut, parts: &[Part]) -> Result<(), Error> {
     visit(node, parts, Vec::new())
 }
@@ -77,16 +79,19 @@ fn value<'a>(parts: &'a [Part], name: &str) -> Result<Option<&'a Expr>, Error> {
         Meaning::Other => Ok(None),
         Meaning::Merged(value) => Ok(Some(value)),
         Meaning::Ambiguous => Err(Error::Plan {
-            message: format!("several tables have a column `{name}`: write the table before it"),
+            message: format!(
+                "column reference `{name}` is ambiguous: qualify it with a table name"
+            ),
         }),
     }
 }
 
+/// The visitor that replaces the names.
 struct Names<'a> {
     parts: &'a [Part],
-    /// These stay as they are.
+    /// The names that must not be replaced.
     kept: Vec<String>,
-    /// Queries around the place that is looked at.
+    /// The number of subqueries around the current expression.
     depth: usize,
 }
 

@@ -1,4 +1,5 @@
-//! `*`, written out where the planner would show something else: without `_seq`, and with each column of USING once.
+//! Expands `*` where DataFusion would return the wrong columns. The expansion omits `_seq` and includes each USING
+//! column once.
 
 use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, ObjectName, Select, SelectItem, SelectItemQualifiedWildcardKind,
@@ -11,7 +12,8 @@ use super::using_columns::shown;
 use crate::common::identifiers::folded;
 use crate::error::Error;
 
-/// Writes out the wildcards of `select`. `has_outer` tells whether a joined column may be NULL where the other is not.
+/// Expands the wildcards of `select`. `has_outer` says whether one of two joined columns may be NULL while the other is
+/// not.
 pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) -> Result<(), Error> {
     for item in std::mem::take(&mut select.projection) {
         match item {
@@ -25,7 +27,7 @@ pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) ->
                     None if has_outer || parts.iter().any(shows_seq) => {
                         return Err(Error::Unsupported {
                             what: "this wildcard over several tables".to_owned(),
-                            hint: Some("name the columns".to_owned()),
+                            hint: Some("list the columns explicitly".to_owned()),
                         });
                     }
                     None => select.projection.push(SelectItem::Wildcard(options)),
@@ -46,7 +48,7 @@ pub(super) fn write_out(select: &mut Select, parts: &[Part], has_outer: bool) ->
     Ok(())
 }
 
-/// One item for each part, if all can be named.
+/// Returns one SELECT item for each part, or `None` if a part cannot be named.
 fn spelled(options: &WildcardAdditionalOptions, parts: &[Part]) -> Option<Vec<SelectItem>> {
     let is_plain = options.opt_exclude.is_none()
         && options.opt_except.is_none()
@@ -69,7 +71,7 @@ fn spelled(options: &WildcardAdditionalOptions, parts: &[Part]) -> Option<Vec<Se
     parts.iter().map(item).collect()
 }
 
-/// Columns of `source` that `*` leaves out.
+/// Returns the columns of `source` that `*` omits.
 fn hidden(source: &Source) -> Vec<&str> {
     let merged = source.merged.iter().map(String::as_str);
     merged.chain(source.has_seq.then_some(SEQ_COLUMN)).collect()

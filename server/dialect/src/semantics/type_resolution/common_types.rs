@@ -1,4 +1,4 @@
-//! The type in which operands meet.
+//! Finds the common type of several operands and casts them to it.
 
 use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType as ArrowType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
@@ -14,7 +14,7 @@ use crate::semantics::functions::date_time::{INTERVAL, TIMESTAMP, ToInterval, ti
 use crate::semantics::functions::decimal_arithmetic::{decimal_type, digits_of};
 use crate::semantics::functions::kernel::{Kernel as _, own_error};
 
-/// Why operands meet.
+/// The construct that combines the operands, which selects the coercion rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meeting {
     Comparison,
@@ -22,12 +22,13 @@ pub(super) enum Meeting {
     Arithmetic,
     /// `/` and `%`.
     Division,
-    /// `coalesce` and its like, and VALUES: text is read as what the others are.
+    /// `coalesce`, similar functions, and VALUES. Strings are parsed as the type of the other operands.
     Choice,
-    /// CASE and UNION: beside text, numbers become text.
+    /// CASE and UNION. If any branch is a string, numbers are converted to strings.
     Branches,
 }
 
+/// Casts the operands to their common type.
 pub(super) fn meet(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()> {
     if operands.iter().any(Operand::is_decimal) {
         constants_by_digits(operands, meeting)?;
@@ -39,7 +40,7 @@ pub(super) fn meet(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()>
         }
         meet_times(operands, meeting);
     }
-    // Until DataFusion has done this, it takes the type of the first branch for that of all.
+    // Until its own coercion has run, DataFusion assumes that all branches have the type of the first.
     if meeting == Meeting::Branches && !any(operands, ArrowType::is_nested) {
         let mut types = operands.iter().map(Operand::data_type);
         if let Some(common) = types.try_fold(ArrowType::Null, |common, own| {
@@ -68,7 +69,7 @@ pub(super) fn cast_each(
     }
 }
 
-/// Text, parameters and numbers with an exponent mean the decimal that they show.
+/// Converts strings, parameters and literals with an exponent to the decimal that their digits spell.
 fn constants_by_digits(operands: &mut [Operand<'_>], meeting: Meeting) -> Result<()> {
     let is_declared = operands.iter().any(Operand::is_declared_decimal);
     for operand in operands {
@@ -81,9 +82,9 @@ fn constants_by_digits(operands: &mut [Operand<'_>], meeting: Meeting) -> Result
                     BesideDecimal::Rounded if meeting == Meeting::Comparison => {
                         return Err(own_error(kalam_sql::Error::Invalid {
                             message: format!(
-                                "the number {float} has more than 15 digits beside a DECIMAL"
+                                "the number {float} has more than 15 digits and cannot be compared exactly with a DECIMAL"
                             ),
-                            hint: Some("write it as text: '12345678901234567.89'"),
+                            hint: Some("pass it as a string: '12345678901234567.89'"),
                         }));
                     }
                     BesideDecimal::Rounded | BesideDecimal::Float => None,
@@ -99,9 +100,9 @@ fn constants_by_digits(operands: &mut [Operand<'_>], meeting: Meeting) -> Result
     Ok(())
 }
 
-/// One of the operands is a decimal.
+/// Unifies numeric operands, at least one of which is a decimal.
 fn meet_numbers(operands: &mut [Operand<'_>], meeting: Meeting) {
-    // In the type of `0.5`, text would be rounded to one digit.
+    // A string that is cast to the type of `0.5` would be rounded to one fractional digit.
     let reads_text = matches!(meeting, Meeting::Comparison | Meeting::Choice);
     let is_inexact = |own: &ArrowType| own.is_floating() || (reads_text && own.is_string());
     if any(operands, is_inexact) {
@@ -145,7 +146,7 @@ fn refuse_time_with_number(operands: &[Operand<'_>]) -> Result<()> {
     }
 }
 
-/// An interval, or a difference of two times.
+/// Returns whether the type is an interval or the difference of two timestamps.
 const fn is_length(data_type: &ArrowType) -> bool {
     matches!(data_type, ArrowType::Interval(_) | ArrowType::Duration(_))
 }
@@ -171,7 +172,7 @@ fn meet_times(operands: &mut [Operand<'_>], meeting: Meeting) {
     for operand in operands {
         match (operand.text(), operand.data_type()) {
             (_, ArrowType::Timestamp(TimeUnit::Microsecond, _)) => {}
-            // Other forms than ours, nanoseconds among them, are left to DataFusion.
+            // Formats that KalamDB does not parse, such as those with nanoseconds, are left to DataFusion.
             (Some(text), _) => {
                 if let Ok(Value::DateTime(micros)) =
                     kalam_sql::coerce(Value::Text(text.to_owned()), &column(DataType::DateTime))
@@ -188,7 +189,7 @@ fn meet_times(operands: &mut [Operand<'_>], meeting: Meeting) {
     }
 }
 
-/// Makes an interval of a difference of two times. Arrow's cast fails for more than 292 years.
+/// Converts the difference of two timestamps to an interval. Arrow's cast fails beyond 292 years.
 pub(super) fn as_interval(operand: &mut Operand<'_>) {
     if matches!(operand.data_type(), ArrowType::Duration(_)) {
         operand.wrap(INTERVAL, |difference| ToInterval.call(vec![difference]));

@@ -1,4 +1,4 @@
-//! Settles one expression, its parts first.
+//! Resolves the types of one expression, bottom-up.
 
 use std::iter::once;
 use std::mem::take;
@@ -30,11 +30,11 @@ const ARITHMETIC: [(Operator, Arithmetic); 5] = [
     (Operator::Modulo, Arithmetic::Remainder),
 ];
 
-/// What the expressions of one node can name.
+/// The columns and subqueries that the expressions of one plan node can refer to.
 pub(super) struct Scope<'a> {
     /// The columns of the node's own inputs.
     pub schema: DFSchema,
-    /// Those inputs, after the ones of the queries around it.
+    /// The inputs of the enclosing queries, followed by those of the node.
     pub inputs: &'a [Input],
     /// The node's subqueries, each with the origin of its value.
     pub subqueries: Vec<(Arc<LogicalPlan>, Origin)>,
@@ -64,7 +64,8 @@ impl<'a> Scope<'a> {
         Ok((expr, typed))
     }
 
-    /// Gives what takes the place of `expr`, if anything does. Leaves those of its `parts` that its value is made of.
+    /// Resolves the top node of `expr`, and returns its replacement if it needs one. Reduces `parts` to the operands
+    /// that contribute to its value.
     fn settle_root(&self, expr: &mut Expr, parts: &mut Vec<Typed>) -> Result<Option<Expr>> {
         match expr {
             Expr::BinaryExpr(binary) => {
@@ -127,12 +128,12 @@ impl<'a> Scope<'a> {
         Ok(None)
     }
 
-    /// The type of a settled expression whose value is made of `parts`.
+    /// Returns the type and origin of a resolved expression whose value is computed from `parts`.
     pub fn describe(&self, expr: &Expr, parts: &[Typed]) -> Typed {
         if is_condition(expr) {
             return Typed::new(ArrowType::Boolean, Origin::Plain);
         }
-        // `None` where the type is declared.
+        // `None` means that the type is declared.
         let made_of = match expr {
             Expr::Column(column) | Expr::OuterReferenceColumn(_, column) => {
                 self.find(column).map(|(input, at)| input.origins[at])
@@ -154,7 +155,7 @@ impl<'a> Scope<'a> {
         )
     }
 
-    /// Gives a column of an outer query the type that it has there.
+    /// Updates a reference to a column of an outer query with that column's resolved type.
     pub fn update_outer(&self, expr: &mut Expr) {
         if let Expr::OuterReferenceColumn(field, column) = expr
             && let Some((input, at)) = self.find(column)
@@ -188,7 +189,8 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Asking DataFusion for the type of a condition would walk through all of it again.
+/// Returns whether `expr` is known to be boolean. Asking DataFusion for its type would traverse the whole expression
+/// again.
 pub(super) fn is_condition(expr: &Expr) -> bool {
     match expr {
         Expr::BinaryExpr(binary) => binary.op.is_logic_operator() || compares(binary.op),
@@ -196,12 +198,13 @@ pub(super) fn is_condition(expr: &Expr) -> bool {
     }
 }
 
-/// A cast to a column type that somebody wrote names that type in its metadata.
+/// Returns whether DataFusion inserted the cast. An explicit cast to a column type records that type in its metadata.
 pub(super) fn is_implicit_cast(expr: &Expr) -> bool {
     matches!(expr, Expr::Cast(cast) if cast.field.metadata().is_empty())
 }
 
-/// An operator of decimals that was planned before the types of its operands were certain, as it was written.
+/// Turns a decimal operator call, which was planned before its operand types were known, back into the original
+/// operator.
 fn as_operator(mut expr: Expr) -> Expr {
     if let Expr::ScalarFunction(call) = &mut expr
         && let Some(DecimalOperator(planned)) = DecimalOperator::of(&call.func)
@@ -254,7 +257,7 @@ fn arithmetic(operator: Arithmetic, sides: &mut [Operand<'_>]) -> Result<Option<
     Ok(of_decimals.then(|| function_calls::call(DecimalOperator(operator), sides)))
 }
 
-/// Settles CASE, and gives the types of its results.
+/// Resolves a CASE expression and returns the types of its results.
 fn branches(case: &mut Case, parts: &mut [Typed]) -> Result<Vec<Typed>> {
     let mut parts = parts.iter_mut();
     let mut compared = Operand::all(case.expr.as_deref_mut(), &mut parts);

@@ -1,4 +1,5 @@
-//! Arguments of functions, and the calls in which one of KalamDB's takes the place of DataFusion's.
+//! Coerces function arguments, and replaces calls of DataFusion's functions with KalamDB's where the argument types
+//! require it.
 
 use std::mem::take;
 
@@ -27,7 +28,7 @@ use crate::semantics::functions::strings::{TimestampInText, Upper};
 use crate::semantics::uuid_embedding_literals::CHOOSE;
 use crate::workarounds::lead_lag_ignore_nulls::over_whole_partitions;
 
-/// Gives what takes the place of the call, if anything does.
+/// Resolves a scalar function call, and returns its replacement if it needs one.
 pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<Option<Expr>> {
     let has_date = |time: &Operand<'_>| {
         matches!(
@@ -35,7 +36,7 @@ pub(super) fn scalar(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Result<O
             ArrowType::Timestamp(..) | ArrowType::Date32 | ArrowType::Utf8
         )
     };
-    // A parameter is rounded by the digits that it was sent with.
+    // A parameter is rounded according to the decimal digits that the client sent.
     if let ("round" | "trunc", [number, ..]) = (function.name(), &mut *args)
         && let Some(ScalarValue::Float64(Some(float))) = number.expr.as_literal()
         && let Ok(exact) = Decimal::from_double(*float)
@@ -103,7 +104,7 @@ fn scalar_arguments(name: &str, args: &mut [Operand<'_>]) -> Result<()> {
 }
 
 pub(super) fn aggregate(name: &str, args: &mut [Operand<'_>]) {
-    // What DataFusion adds to the scale of an average.
+    // The number of digits that DataFusion adds to the scale of an average.
     const ADDED_DIGITS: u8 = 4;
     match (name, &mut *args) {
         ("avg", [number]) => {
@@ -132,7 +133,7 @@ pub(super) fn window(call: &mut WindowFunction, types: &mut [Typed]) -> Result<(
             if call.params.null_treatment == Some(NullTreatment::IgnoreNulls) {
                 *function = over_whole_partitions(function);
             }
-            // The value and its default, without the offset between them.
+            // The first and third arguments are the value and its default. The offset between them is skipped.
             let mut results: Vec<_> = args.into_iter().step_by(2).collect();
             meet(&mut results, Meeting::Choice)?;
         }
@@ -141,7 +142,7 @@ pub(super) fn window(call: &mut WindowFunction, types: &mut [Typed]) -> Result<(
     Ok(())
 }
 
-/// The input of a cast that somebody wrote.
+/// Prepares the operand of an explicit cast.
 pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
     match input.typed.origin {
         Origin::Plain if input.data_type().is_floating() && target.is_integer() => {
@@ -152,7 +153,7 @@ pub(super) fn cast_input(mut input: Operand<'_>, target: &ArrowType) {
     }
 }
 
-/// `to_timestamp(seconds)` in microseconds.
+/// Computes `to_timestamp(seconds)` with microsecond precision.
 fn since_1970(seconds: &mut Operand<'_>) -> Expr {
     let micros = if seconds.data_type().is_floating() {
         cast(take(seconds.expr), ArrowType::Float64) * lit(1e6)
@@ -162,7 +163,7 @@ fn since_1970(seconds: &mut Operand<'_>) -> Expr {
     cast(cast(micros, ArrowType::Int64), TIMESTAMP)
 }
 
-/// Takes the operands out of their expression.
+/// Moves the operands out of their expression into a call of `function`.
 pub(super) fn call(function: impl Kernel, args: &mut [Operand<'_>]) -> Expr {
     function.call(taken(args))
 }
@@ -171,7 +172,8 @@ fn taken(args: &mut [Operand<'_>]) -> Vec<Expr> {
     args.iter_mut().map(|arg| take(arg.expr)).collect()
 }
 
-/// Most functions would keep the few digits of `0.5` for their result. Beside a list, a number is what its items are.
+/// Converts decimal literals to DOUBLE, because most functions would limit their result to the few digits of a literal
+/// such as `0.5`. If one argument is a list, decimals are converted to match its elements instead.
 fn inexact_arguments(args: &mut [Operand<'_>]) {
     let items = args.iter().find_map(|arg| match arg.data_type() {
         ArrowType::List(item) | ArrowType::FixedSizeList(item, _) => Some(item.data_type()),
@@ -202,7 +204,7 @@ fn inexact_arguments(args: &mut [Operand<'_>]) {
     }
 }
 
-/// `trunc` of a decimal without the zeros that take the place of what it cuts off.
+/// Computes `trunc` of a decimal and reduces its scale, so that the removed digits do not appear as zeros.
 fn truncated(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Option<Expr> {
     let own = digits_of(args[0].data_type())?;
     let scale = match args.get(1).map(|places| places.expr.as_literal()) {
@@ -217,7 +219,8 @@ fn truncated(function: &ScalarUDF, args: &mut [Operand<'_>]) -> Option<Expr> {
     ))
 }
 
-/// Seconds have their fraction, and the hours of a difference are those beyond its days.
+/// Computes `date_part` as PostgreSQL does. Seconds include their fraction, and the hours of a timestamp difference
+/// exclude its whole days.
 fn extracted(function: &ScalarUDF, part: &mut Operand<'_>, time: &mut Operand<'_>) -> Option<Expr> {
     as_interval(time);
     let scale = match part.text()?.trim_matches(['\'', '"']).parse().ok()? {
@@ -246,7 +249,7 @@ pub(super) fn join_as_text(parts: &mut [Operand<'_>]) {
     }
 }
 
-/// Lets `.` of a regular expression match the end of a line too, as in PostgreSQL.
+/// Makes `.` in a regular expression also match a newline, as in PostgreSQL.
 pub(super) fn match_line_ends(pattern: &mut Operand<'_>) {
     if *pattern.data_type() == ArrowType::Utf8
         && pattern.text().is_none_or(|text| text.contains('.'))

@@ -1,4 +1,4 @@
-//! What is known of an expression whose type is settled.
+//! The type information of a resolved expression.
 
 use arrow::datatypes::DataType as ArrowType;
 use datafusion::common::ScalarValue;
@@ -8,30 +8,34 @@ use kalam_sql::decimals::to_double;
 
 use crate::semantics::functions::decimal_arithmetic::decimal_of;
 
-/// Where a number comes from. What is computed from several has the greatest of their origins.
+/// The source of a number, which determines how it is rounded and returned. A value that is computed from several
+/// numbers has the greatest of their origins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
-    /// Any other integer, what is no number, and a float that is computed from exact numbers, such as an average.
-    /// PostgreSQL has a decimal for that, so its halves are rounded away from zero.
+    /// An ordinary integer, a value that is not a number, or a float that is computed from exact numbers, such as an
+    /// average. PostgreSQL uses a decimal for such a float, so ties are rounded away from zero.
     Plain,
-    /// An integer of `extract`. PostgreSQL has a decimal there, so that a division keeps its fraction.
+    /// An integer that `extract` returned. PostgreSQL uses a decimal here, so a division keeps its fraction.
     Extracted,
-    /// A decimal of literals and integers alone. For clients, and for functions that are not exact, it is a DOUBLE.
+    /// A decimal that is computed only from literals and integers. Clients and inexact functions receive it as a
+    /// DOUBLE.
     Literal,
-    /// A decimal or float of a column or a cast, a constant DOUBLE, or a number too long for one.
+    /// A decimal or float from a column or a cast, a DOUBLE constant, or a literal with too many digits for a DOUBLE.
     #[default]
     Declared,
 }
 
+/// The type and origin of an expression.
 #[derive(Clone, Debug)]
 pub(super) struct Typed {
-    /// `Null` also where DataFusion finds none, which it is going to say itself.
+    /// The Arrow type. It is also `Null` if DataFusion cannot determine a type, in which case DataFusion reports the
+    /// error later.
     pub data_type: ArrowType,
     pub origin: Origin,
 }
 
 impl Typed {
-    /// Of an expression that is made of something with that origin.
+    /// Creates the type information of an expression whose operands have the origin `made_of`.
     pub fn new(data_type: ArrowType, made_of: Origin) -> Self {
         let origin = match (&data_type, made_of) {
             (ArrowType::Decimal128(..), Origin::Literal) => Origin::Literal,
@@ -44,7 +48,7 @@ impl Typed {
     }
 }
 
-/// A part of an expression that can be given another type.
+/// A subexpression together with its type, which can be cast in place.
 pub(super) struct Operand<'a> {
     pub expr: &'a mut Expr,
     pub typed: &'a mut Typed,
@@ -78,7 +82,8 @@ impl<'a> Operand<'a> {
         self.expr.as_literal()?.try_as_str().flatten()
     }
 
-    /// Puts `wrap` of the expression in its place. Nobody has declared a decimal that comes about this way.
+    /// Replaces the expression with `wrap` applied to it. A decimal that is created this way does not count as
+    /// declared.
     pub fn wrap(&mut self, data_type: ArrowType, wrap: impl FnOnce(Expr) -> Expr) {
         *self.expr = wrap(std::mem::take(self.expr));
         let origin = match data_type {
@@ -94,7 +99,7 @@ impl<'a> Operand<'a> {
 
     pub fn cast(&mut self, target: &ArrowType) {
         match decimal_literal(self.expr) {
-            // Some functions take nothing but a literal.
+            // Some functions accept only a literal, not a cast.
             Some(number) if *target == ArrowType::Float64 => self.replace(to_double(number).into()),
             _ if self.data_type() == target => {}
             _ => self.wrap(target.clone(), |expr| cast(expr, target.clone())),

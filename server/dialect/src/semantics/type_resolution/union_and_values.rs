@@ -1,4 +1,4 @@
-//! Columns that get their values from several places: UNION, VALUES and recursive queries.
+//! Resolves the types of columns whose values have several sources: UNION, VALUES and recursive CTEs.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -19,10 +19,11 @@ use super::{Settled, Walk};
 use crate::common::preserve_column_names::rewrite_expressions;
 use crate::semantics::functions::floats::without_decimals;
 
-/// The result columns of a plan, while they are given other types.
+/// The output columns of a plan, in a form in which their types can be changed.
 pub(super) struct Columns {
     plan: LogicalPlan,
-    /// Over the input of the plan if that is a projection, else over the plan.
+    /// The column expressions. They refer to the plan's input if the plan is a projection, and otherwise to the plan
+    /// itself.
     exprs: Vec<Expr>,
     types: Vec<Typed>,
 }
@@ -158,7 +159,8 @@ impl Walk {
         })
     }
 
-    /// The first part gives the types of all rounds. That of `1.0` would hold none of them, so it is a DOUBLE there.
+    /// Resolves a recursive CTE. The non-recursive term fixes the column types for all iterations. A literal such as
+    /// `1.0` becomes a DOUBLE there, because its decimal type would be too narrow for later values.
     pub(super) fn recursion(&mut self, query: RecursiveQuery) -> Result<Settled> {
         let first = literals_as_doubles(self.node(Arc::unwrap_or_clone(query.static_term))?)?;
         let types = || {
@@ -212,7 +214,7 @@ impl Walk {
     }
 }
 
-/// A value without the cast to the number or date that DataFusion took its column for.
+/// Removes the implicit cast to the numeric or date type that DataFusion inferred for the value's column.
 fn as_written(value: Expr) -> Expr {
     let value = value.unalias();
     let may_change = |own: &ArrowType| *own == ArrowType::Date32 || without_decimals(own) != *own;

@@ -1,8 +1,12 @@
-//! Values of subqueries that read columns from outside of them and may find several rows.
+//! Supports correlated scalar subqueries that have no aggregate, and so may match several rows.
 //!
-//! DataFusion 55 joins such a value only if an aggregate makes one row of those that belong together. `ORDER BY … LIMIT 1`
-//! takes the first of them. Without LIMIT there may be but one, which matters only where a row outside asks for it: so the
-//! aggregate gives the value with the number of rows, and a function behind the join looks at that.
+//! DataFusion 55 rejects `SELECT (SELECT b FROM u WHERE u.id = t.id) FROM t` with "Correlated scalar subquery must be
+//! aggregated to return at most one row". This module adds the aggregate:
+//! - With `ORDER BY … LIMIT 1`, the aggregate selects the first row.
+//! - Without LIMIT, a second row is an error, but only if an outer row matches it. The aggregate therefore returns the
+//!   value together with the row count, and a function after the join checks the count.
+//!
+//! Upstream: <https://github.com/apache/datafusion/issues/16137>
 
 use std::sync::{Arc, LazyLock};
 
@@ -21,7 +25,7 @@ use datafusion::logical_expr::{
 use super::null_aware_predicates::keeps_one;
 use super::pull_up_correlated_filters::scalar;
 
-/// The value of the only row, or of the first if the subquery asks for that.
+/// Returns an expression for the value of the subquery's only row, or of its first row if it has `LIMIT 1`.
 pub(super) fn single(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
     let (rows, takes_first) = match &**subquery {
         LogicalPlan::Limit(limit) if keeps_one(limit) => {
@@ -58,8 +62,8 @@ pub(super) fn single(subquery: &Arc<LogicalPlan>) -> Result<Expr> {
     Ok(ScalarUDF::new_from_impl(only).call(vec![value]))
 }
 
-/// The rows without their order, which is given beside them if it matters. Their columns are the value and what they are
-/// ordered by, with names that nothing else has: the join confuses equal ones.
+/// Removes the sort from `plan`, and returns the sort keys separately if `is_asked`. The columns of the returned plan
+/// are the value and the sort keys, with unique names, because the join confuses equal names.
 fn ordered(mut plan: &Arc<LogicalPlan>, is_asked: bool) -> Result<(LogicalPlan, Vec<SortExpr>)> {
     let value = Column::from(plan.schema().qualified_field(0));
     let mut columns = vec![Expr::Column(value)];
@@ -84,7 +88,7 @@ fn ordered(mut plan: &Arc<LogicalPlan>, is_asked: bool) -> Result<(LogicalPlan, 
         };
     }
     let mut keys = columns.split_off(1).into_iter().map(Expr::unalias);
-    // What rows are ordered by twice decides nothing the second time, and the aggregate does not expect it.
+    // A repeated sort key has no effect, and the aggregate does not accept one.
     order.retain_mut(|key| {
         let column = keys.next().expect("there is a column for each key");
         let is_new = !columns[1..].contains(&column);
@@ -104,7 +108,7 @@ fn name(at: usize) -> String {
     format!("_value {at}")
 }
 
-/// An expression over the columns of a projection as one over those beneath it.
+/// Rewrites an expression over the output of a projection into one over its input.
 pub(super) fn beneath(expr: Expr, projection: &Projection) -> Result<Expr> {
     let seen = expr.transform(|part| match part {
         Expr::Column(column) => {
@@ -116,11 +120,11 @@ pub(super) fn beneath(expr: Expr, projection: &Projection) -> Result<Expr> {
     Ok(seen.data)
 }
 
-/// The aggregate that keeps the value of one row, that of the first in `order`.
+/// Returns the aggregate that keeps the value of the first row in `order`.
 fn kept(data_type: &ArrowType, mut order: Vec<SortExpr>) -> Expr {
     let value = Expr::Column(Column::new_unqualified(name(0)));
     if order.is_empty() {
-        // Of one value these are that value, and DataFusion finds them for many groups at once.
+        // The `max` of a single value is that value, and DataFusion computes `max` for many groups at once.
         match data_type {
             ArrowType::Utf8
             | ArrowType::Binary
@@ -129,7 +133,7 @@ fn kept(data_type: &ArrowType, mut order: Vec<SortExpr>) -> Expr {
             | ArrowType::Time64(_)
             | ArrowType::Timestamp(..) => return max(value),
             whole if whole.is_integer() => return max(value),
-            // `max` takes -Infinity for the least finite number.
+            // `max` would return the lowest finite number for -Infinity.
             ArrowType::Float32 | ArrowType::Float64 => order.push(value.clone().sort(true, false)),
             _ => {}
         }
@@ -143,7 +147,7 @@ static COUNTED: LazyLock<ScalarUDF> = LazyLock::new(|| {
     })
 });
 
-/// A value with the number of rows that it is from, and NULL for no rows.
+/// The function that packs a value and its row count into a struct, which is NULL if there are no rows.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Counted {
     signature: Signature,
@@ -183,8 +187,10 @@ impl ScalarUDFImpl for Counted {
     }
 }
 
-/// The value that [`Counted`] gave, if it is from one row. DataFusion is not told that this is strict: it would look at
-/// conditions on the value before the join, and find several rows where no row outside asks for them.
+/// The function that unpacks the result of [`WithRowCount`], and fails if there was more than one row.
+///
+/// It is deliberately not declared strict. DataFusion would then evaluate conditions on the value before the join, and
+/// fail on groups that no outer row matches.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct OnlyRow {
     field: FieldRef,
@@ -210,7 +216,7 @@ impl ScalarUDFImpl for OnlyRow {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let counted = args.args[0].to_array(args.number_rows)?;
-        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        // The optimizer probes predicates with all-NULL columns of type `Null`.
         let Some(counted) = counted.as_struct_opt() else {
             let nulls = new_null_array(self.field.data_type(), args.number_rows);
             return Ok(ColumnarValue::Array(nulls));

@@ -1,7 +1,12 @@
-//! Values of subqueries that find their rows by more than equal columns: how many messages are newer than what was read.
+//! Supports scalar aggregate subqueries that are correlated by a condition other than equality, such as a count of the
+//! messages that are newer than a read marker.
 //!
-//! DataFusion 55 gathers the rows of a subquery by the columns that have to equal those outside. Where other conditions say
-//! which rows belong to one outside, a join brings these together first, and the aggregate goes through them.
+//! DataFusion 55 decorrelates a subquery by grouping it by the columns that must equal outer columns. It therefore
+//! fails on `SELECT (SELECT count(*) FROM u WHERE u.id > t.id) FROM t` with "Physical plan does not support logical
+//! expression ScalarSubquery".
+//!
+//! This rule joins the outer rows with the subquery's rows first, and then aggregates per outer row. No upstream issue
+//! is known.
 
 use std::sync::Arc;
 
@@ -19,7 +24,7 @@ use super::predicate_value_to_join::{has, is_subquery, with_joins};
 use super::pull_up_correlated_filters::reads_outer;
 use crate::workarounds::except_intersect_all::with_number;
 
-/// DataFusion's rule that joins values of subqueries, for all conditions.
+/// Runs DataFusion's rule that turns scalar subqueries into joins, extended to any correlation condition.
 pub(crate) fn join_values(
     rule: &ScalarSubqueryToJoin,
     plan: LogicalPlan,
@@ -45,25 +50,25 @@ pub(crate) fn join_values(
         let plan = rule.rewrite(plan, config)?;
         return Ok(Transformed::yes(plan.data));
     }
-    // Other subqueries of the filter are joined when the rule comes to it.
+    // The filter's other subqueries are joined when the rule visits the filter again.
     let columns = columns.into_iter().map(Expr::Column);
     let plan = LogicalPlanBuilder::from(plan).project(columns)?;
     plan.build().map(Transformed::yes)
 }
 
-/// An aggregate over the rows for which the conditions hold.
+/// A scalar subquery that aggregates the rows that satisfy a non-equality correlation.
 struct Matched<'a> {
     /// An expression over the columns of the aggregate.
     value: Expr,
     aggregate: &'a Aggregate,
-    /// Those of the aggregate, over the columns of `rows` like the conditions.
+    /// The aggregate calls. Like the conditions, they refer to the columns of `rows`.
     calls: Vec<Expr>,
     conditions: Vec<Expr>,
     rows: &'a LogicalPlan,
 }
 
 impl<'a> Matched<'a> {
-    /// The value that `expr` is, if it is such a one.
+    /// Analyzes `expr`, and returns `None` if it is not such a subquery.
     fn of(expr: &'a Expr) -> Option<Self> {
         let Expr::ScalarSubquery(subquery) = expr else {
             return None;
@@ -110,7 +115,8 @@ impl<'a> Matched<'a> {
         })
     }
 
-    /// Gives the value as a column that is added to `input`. Names of others begin with `name`.
+    /// Adds the subquery's value to `input` as a column, and returns that column. `name` is the prefix of all generated
+    /// column names.
     fn joined(self, input: &mut LogicalPlan, name: &str) -> Result<Expr> {
         let own_columns = input.schema().columns();
         let (outside, _) = with_number(std::mem::take(input).into(), Vec::new(), name)?;
@@ -152,7 +158,7 @@ impl<'a> Matched<'a> {
     }
 }
 
-/// The rows of the subquery beside those from outside, with names that nothing else has.
+/// The columns of the subquery's rows after the join with the outer rows, under unique names.
 struct Beside<'a> {
     name: &'a str,
     schema: &'a DFSchema,
@@ -163,7 +169,7 @@ impl Beside<'_> {
         format!("{}.{at}", self.name)
     }
 
-    /// NULL in a row from outside that has none beside it.
+    /// Returns the name of the marker column, which is NULL for an outer row without a match.
     fn is_found(&self) -> String {
         format!("{}.is_found", self.name)
     }
@@ -175,7 +181,7 @@ impl Beside<'_> {
         columns.chain([is_found]).collect()
     }
 
-    /// An expression of the subquery behind the join, where columns from outside are like others.
+    /// Rewrites an expression of the subquery for use after the join, where outer columns are ordinary columns.
     fn seen(&self, expr: Expr) -> Result<Expr> {
         let seen = expr.transform_up(|part| match part {
             Expr::Column(column) => {
@@ -199,7 +205,7 @@ impl Beside<'_> {
     }
 }
 
-/// Whether DataFusion can gather rows by what the condition compares.
+/// Returns whether the condition is an equality that DataFusion can decorrelate by grouping.
 fn is_equality(condition: &Expr) -> bool {
     let Expr::BinaryExpr(BinaryExpr {
         left,

@@ -1,8 +1,15 @@
-//! Conditions with subqueries whose answer may be unknown, since a value is NULL, or which read columns from outside.
+//! Gives IN, ANY, ALL and EXISTS subqueries three-valued logic, whether or not they are correlated.
 //!
-//! DataFusion 55 makes joins of such conditions. These find out whether there is a row, or a value among others, but take
-//! "unknown" for "no", so that `NOT IN` would let rows through. Where that matters it is asked for besides, and a function
-//! puts the two together. The joins that are right stay as they are: `IN` between AND and OR, and `NOT IN` by itself.
+//! DataFusion 55 turns these predicates into joins that find out whether a matching row exists, but treat UNKNOWN as
+//! FALSE. `SELECT id FROM t WHERE id = 0 OR id NOT IN (SELECT b FROM u)` returns all rows instead of none, although `b`
+//! contains NULL.
+//!
+//! Where the difference matters, this rule adds a second subquery that detects the UNKNOWN case, and a function that
+//! combines the two results. It keeps the joins that are correct: `IN` under AND and OR, and an uncorrelated `NOT IN`
+//! that is a whole conjunct of a filter.
+//!
+//! Upstream: <https://github.com/apache/datafusion/issues/25336> and
+//! <https://github.com/apache/datafusion/issues/25347>
 
 use std::sync::{Arc, LazyLock};
 
@@ -29,7 +36,7 @@ use super::pull_up_correlated_filters::{exists, joinable, reads_outer, refused, 
 use super::single_row_to_scalar::{OneRow, value};
 use crate::error::Error;
 
-/// The rule that puts the function in.
+/// The analyzer rule that rewrites every subquery expression of a plan.
 #[derive(Debug)]
 pub struct Membership;
 
@@ -43,7 +50,7 @@ impl AnalyzerRule for Membership {
         let mut is_changed = false;
         let plan = plan.transform_up_with_subqueries(|node| {
             let node = exact_node(node, &mut copied)?;
-            // What is above has to know which values may be NULL.
+            // A rewrite can make columns nullable, so the schemas of the nodes above it must be recomputed.
             let is_above = is_changed && !node.transformed;
             is_changed |= node.transformed;
             if is_above {
@@ -55,10 +62,10 @@ impl AnalyzerRule for Membership {
     }
 }
 
-/// The node with a schema that knows which values of its inputs may be NULL.
+/// Recomputes the schema of a node, including the nullability of its columns.
 fn recomputed(plan: LogicalPlan) -> Result<LogicalPlan> {
     match plan {
-        // DataFusion leaves it as it is.
+        // DataFusion does not recompute the nullability of a union.
         LogicalPlan::Union(Union { inputs, schema }) => {
             let fields = schema.iter().enumerate().map(|(at, (qualifier, field))| {
                 let mut fields = inputs.iter().map(|input| input.schema().field(at));
@@ -74,14 +81,14 @@ fn recomputed(plan: LogicalPlan) -> Result<LogicalPlan> {
     }
 }
 
-/// Where a condition stands.
+/// The position of a predicate, which determines whether UNKNOWN must be distinguished from FALSE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
-    /// It lets rows through by itself.
+    /// A conjunct of a filter or join condition.
     Filter,
-    /// Others may let rows through instead. Unknown is still as good as false.
+    /// An operand of OR in such a condition. UNKNOWN is still equivalent to FALSE.
     Choice,
-    /// Unknown is something else than false.
+    /// Any other position, where UNKNOWN differs from FALSE.
     Value,
 }
 
@@ -105,11 +112,10 @@ fn exact_node(plan: LogicalPlan, copied: &mut usize) -> Result<Transformed<Logic
         LogicalPlan::Sort(_) | LogicalPlan::Window(_)
     );
     if is_ordering && needs_join(&rewritten.data)? {
-        let what =
-            "EXISTS, IN, ANY, ALL or a column from outside in a subquery of ORDER BY or OVER";
+        let what = "an EXISTS, IN, ANY, ALL or correlated subquery in ORDER BY or OVER";
         return Err(refused(Error::Unsupported {
             what: what.to_owned(),
-            hint: Some("select it under a name and order by that".to_owned()),
+            hint: Some("select it with an alias, and order by the alias".to_owned()),
         }));
     }
     rewritten.map_data(LogicalPlan::recompute_schema)
@@ -137,7 +143,7 @@ fn exact(expr: Expr, place: Place, schema: &DFSchema, copied: &mut usize) -> Res
     }
 }
 
-/// What is `IN` or `NOT IN` in other words, written as that.
+/// Normalizes `= ANY`, `<> ALL` and `NOT (… IN …)` to `IN` and `NOT IN`.
 fn plain(expr: Expr) -> Expr {
     match expr {
         Expr::Not(inner) => !*inner,
@@ -171,7 +177,7 @@ fn member(test: InSubquery, place: Place, schema: &DFSchema, copied: &mut usize)
     let may_be_null = expr.nullable(schema).unwrap_or(true);
     let has_nulls = subquery.subquery.schema().field(0).is_nullable();
     let is_known = !may_be_null && !has_nulls;
-    // The join needs a column on each side, and looks at the columns alone to tell whether a side may be NULL.
+    // The join needs a column on each side, and derives the nullability of a side from its columns alone.
     let suits_join = matches!(*expr, Expr::Column(_)) || (!may_be_null && expr.any_column_refs());
     let is_right = match place {
         Place::Filter => !negated || (!reads_outer && (is_known || suits_join)),
@@ -207,7 +213,7 @@ fn member(test: InSubquery, place: Place, schema: &DFSchema, copied: &mut usize)
     Ok(if negated { !member } else { member })
 }
 
-/// Whether a comparison holds for one of the values, or for all of them.
+/// Rewrites a comparison with ANY or ALL.
 fn compared(
     test: SetComparison,
     place: Place,
@@ -227,7 +233,7 @@ fn compared(
     let is_known = !may_be_null && !subquery.subquery.schema().field(0).is_nullable();
     let subquery = named(&subquery)?;
     let comparison = binary_expr(seen_inside(*expr, schema)?, op, value_of(&subquery));
-    // ALL holds if no value speaks against it.
+    // ALL holds if there is no counterexample.
     let decisive = match quantifier {
         SetQuantifier::Any => comparison.clone().is_true(),
         SetQuantifier::All if place == Place::Value => comparison.clone().is_false(),
@@ -245,7 +251,7 @@ fn compared(
     })
 }
 
-/// An expression of the query around a subquery as one inside of it.
+/// Rewrites an expression of the outer query for use inside the subquery.
 fn seen_inside(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let seen = expr.transform(|part| match part {
         Expr::Column(column) => {
@@ -270,7 +276,7 @@ fn existing(test: Exists, place: Place, schema: &DFSchema, copied: &mut usize) -
     Ok(if negated { !exists } else { exists })
 }
 
-/// The part of a subquery that decides whether it has rows.
+/// Strips the nodes that cannot affect whether a subquery returns any row.
 fn deciding(plan: &Arc<LogicalPlan>) -> &Arc<LogicalPlan> {
     match &**plan {
         LogicalPlan::Projection(projection) => deciding(&projection.input),
@@ -282,14 +288,14 @@ fn deciding(plan: &Arc<LogicalPlan>) -> &Arc<LogicalPlan> {
     }
 }
 
-/// Whether a row is left where there is one.
+/// Returns whether the limit keeps at least one row of a non-empty input.
 pub(super) fn keeps_one(limit: &Limit) -> bool {
     let skips_none = matches!(limit.get_skip_type(), Ok(SkipType::Literal(0)));
     let rows = limit.get_fetch_type();
     skips_none && matches!(rows, Ok(FetchType::Literal(rows)) if rows != Some(0))
 }
 
-/// The plan without its order.
+/// Strips a top-level sort that has no limit.
 pub(super) fn unsorted(plan: &Arc<LogicalPlan>) -> &Arc<LogicalPlan> {
     match &**plan {
         LogicalPlan::Sort(sort) if sort.fetch.is_none() => &sort.input,
@@ -297,7 +303,7 @@ pub(super) fn unsorted(plan: &Arc<LogicalPlan>) -> &Arc<LogicalPlan> {
     }
 }
 
-/// The subquery with a name for its column that nothing else has. The joins confuse equal ones.
+/// Gives the subquery's column a unique name, because the joins confuse equal names.
 fn named(subquery: &Subquery) -> Result<Subquery> {
     let plan = unsorted(&subquery.subquery);
     let (value, input) = match &**plan {
@@ -316,18 +322,18 @@ fn value_of(subquery: &Subquery) -> Expr {
     Expr::Column(Column::from(subquery.subquery.schema().qualified_field(0)))
 }
 
-/// The rows of the subquery for which the condition holds.
+/// Returns the rows of the subquery that satisfy `condition`.
 fn with(subquery: &Subquery, condition: Expr) -> Result<LogicalPlan> {
     let rows = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery));
     rows.filter(condition)?.build()
 }
 
-/// Whether there are rows.
+/// Returns an expression that is true if the plan returns any row.
 fn gives_row(rows: LogicalPlan) -> Result<Expr> {
     if reads_outer(&rows) {
         return exists(rows);
     }
-    // Unlike EXISTS this is found out once and needs no join.
+    // Unlike EXISTS, this is evaluated once and needs no join.
     let rows = LogicalPlanBuilder::from(rows)
         .limit(0, Some(1))?
         .aggregate(Vec::<Expr>::new(), [count(lit(1_i64))])?
@@ -335,7 +341,8 @@ fn gives_row(rows: LogicalPlan) -> Result<Expr> {
     Ok(scalar(rows)?.gt(lit(0_i64)))
 }
 
-/// Subqueries inside of others would else be copied more often with each level.
+/// Counts the tables of a subquery that is about to be duplicated, and enforces their limit. Nested subqueries multiply
+/// the copies at each level.
 pub(super) fn count_copy(plan: &LogicalPlan, copied: &mut usize) -> Result<()> {
     plan.apply_with_subqueries(|node| {
         *copied += usize::from(node.inputs().is_empty());
@@ -343,7 +350,7 @@ pub(super) fn count_copy(plan: &LogicalPlan, copied: &mut usize) -> Result<()> {
     })?;
     if *copied > RELATIONS_MAX {
         let error = kalam_sql::Error::TooMany {
-            what: "tables in the subqueries of IN, which are read several times",
+            what: "tables in IN subqueries, counting repeated reads",
             max: RELATIONS_MAX,
         };
         return Err(refused(error.into()));
@@ -358,8 +365,8 @@ pub(super) static IS_MEMBER: LazyLock<ScalarUDF> = LazyLock::new(|| {
     })
 });
 
-/// What `IN` gives, by whether the value was found and whether it would else be unknown. The optimizer cannot take this
-/// apart and make one of the wrong joins of it.
+/// The function that computes the result of `IN` from two flags: whether the value was found, and whether the result is
+/// otherwise UNKNOWN. The optimizer cannot look inside it and derive one of the incorrect joins.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct IsMember {
     signature: Signature,
@@ -379,7 +386,7 @@ impl ScalarUDFImpl for IsMember {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        // The optimizer tries out conditions with columns that are nothing but NULL, of a type of their own.
+        // The optimizer probes predicates with all-NULL columns of type `Null`, so the arguments must be cast.
         let flags = |arg: &ColumnarValue| {
             let flags = arg.to_array(args.number_rows)?;
             Ok::<_, DataFusionError>(cast(&flags, &ArrowType::Boolean)?)

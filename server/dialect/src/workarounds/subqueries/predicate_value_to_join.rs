@@ -1,7 +1,12 @@
-//! Conditions with subqueries as values: in SELECT, and inside of aggregates.
+//! Supports EXISTS and IN subqueries as values, in a SELECT list or inside an aggregate.
 //!
-//! DataFusion 55 joins what EXISTS and IN ask for only where they filter rows. So each gets a filter of its own, of which
-//! the join stays and the condition becomes the value.
+//! DataFusion 55 turns them into joins only in filters. `SELECT EXISTS (SELECT 1 FROM u WHERE u.t_id = t.id) FROM t`
+//! fails with "Physical plan does not support logical expression Exists".
+//!
+//! This rule puts each such predicate into a temporary filter and lets DataFusion decorrelate it. It keeps the join,
+//! and uses the rewritten condition as the value.
+//!
+//! Upstream: <https://github.com/apache/datafusion/issues/23022>
 
 use std::sync::Arc;
 
@@ -14,7 +19,7 @@ use datafusion::optimizer::{OptimizerConfig, OptimizerRule as _};
 
 use super::null_aware_predicates::IS_MEMBER;
 
-/// DataFusion's rule that makes the joins, for values too.
+/// Runs DataFusion's rule that turns predicate subqueries into joins, extended to predicates that are used as values.
 pub(crate) fn join_questions(
     rule: &DecorrelatePredicateSubquery,
     plan: LogicalPlan,
@@ -34,7 +39,7 @@ pub(crate) fn join_questions(
     Ok(Transformed::yes(plan))
 }
 
-/// The node with other expressions, for which `join` adds columns to its input.
+/// Rewrites the expressions of a node with `join`, which may add columns to the node's input.
 pub(super) fn with_joins(
     plan: LogicalPlan,
     mut join: impl FnMut(Expr, &mut LogicalPlan) -> Result<Transformed<Expr>>,
@@ -52,14 +57,15 @@ pub(super) fn with_joins(
     plan.data.recompute_schema()
 }
 
-/// What `question` says as a column that a join adds to `input`; `question` itself if there is no such join.
+/// Joins the subquery of a predicate to `input`, and returns the expression that replaces the predicate. Returns the
+/// predicate unchanged if DataFusion finds no join.
 fn joined(
     rule: &DecorrelatePredicateSubquery,
     question: Expr,
     input: &mut LogicalPlan,
     config: &dyn OptimizerConfig,
 ) -> Result<Transformed<Expr>> {
-    // Inside of the call it lets no rows through by itself.
+    // Inside a function call, the predicate cannot become a join that removes rows.
     let call = IS_MEMBER.call(vec![question.clone(), lit(false)]);
     let filter = Filter::try_new(call, Arc::new(input.clone()))?;
     let plan = rule.rewrite(LogicalPlan::Filter(filter), config)?;
@@ -73,7 +79,7 @@ fn joined(
     Ok(Transformed::no(question))
 }
 
-/// Whether an expression of the node needs a join with a subquery.
+/// Returns whether an expression of the node has a subquery that needs a join.
 pub(super) fn needs_join(plan: &LogicalPlan) -> Result<bool> {
     has(plan, |part| match part {
         Expr::ScalarSubquery(value) => !value.outer_ref_columns.is_empty(),
@@ -81,7 +87,7 @@ pub(super) fn needs_join(plan: &LogicalPlan) -> Result<bool> {
     })
 }
 
-/// Whether an expression of the node has such a part.
+/// Returns whether any subexpression of the node satisfies the given test.
 pub(super) fn has(plan: &LogicalPlan, is_such: impl Fn(&Expr) -> bool) -> Result<bool> {
     let mut found = false;
     plan.apply_expressions(|expr| {
@@ -91,12 +97,12 @@ pub(super) fn has(plan: &LogicalPlan, is_such: impl Fn(&Expr) -> bool) -> Result
     Ok(found)
 }
 
-/// Whether the expression is a subquery, or compares with one.
+/// Returns whether the expression is a subquery or a comparison with one.
 pub(super) fn is_subquery(expr: &Expr) -> bool {
     is_question(expr) || matches!(expr, Expr::ScalarSubquery(_) | Expr::SetComparison(_))
 }
 
-/// Whether it asks for rows of a subquery, and not for a value.
+/// Returns whether the expression is an EXISTS or IN subquery.
 fn is_question(expr: &Expr) -> bool {
     matches!(expr, Expr::Exists(_) | Expr::InSubquery(_))
 }

@@ -1,9 +1,19 @@
-//! Subqueries that read columns from outside of them, in a form that DataFusion's joins get right.
+//! Brings correlated subqueries into a form that DataFusion decorrelates correctly, and rejects those that have no such
+//! form.
 //!
-//! DataFusion 55 takes the conditions on outer columns out of such a subquery and joins by them. What the subquery does to
-//! its rows then happens to all of them, and the join tells columns apart by their last name alone. So conditions move up
-//! as far as they can, what they compare gets a name of its own where others are like it, and what would still give other
-//! rows is refused.
+//! DataFusion 55 removes the conditions on outer columns from a subquery and joins on them. The rest of the subquery
+//! then runs once over all rows, instead of once per outer row.
+//! `SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u WHERE u.t_id = t.id LIMIT 1 OFFSET 1)` returns 1 and 2 instead of
+//! only 1.
+//!
+//! The join also identifies columns by their unqualified names.
+//! `SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u x, u y WHERE x.id = t.id AND y.id = t.a + 1)` returns no rows
+//! instead of 1 and 2.
+//!
+//! This module moves the correlated conditions up as far as possible, gives the compared expressions unique names where
+//! necessary, and rejects subqueries whose result would still be wrong.
+//!
+//! Upstream, for OFFSET: <https://github.com/apache/datafusion/issues/25283>
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,9 +30,10 @@ use datafusion::logical_expr::{
 use super::predicate_value_to_join::is_subquery;
 use crate::error::Error;
 
-const AFTER_FROM: &str = "WITH or a subquery after FROM";
+const AFTER_FROM: &str = "WITH or a subquery in FROM";
 
-/// Whether the plan reads columns from outside of it. LATERAL reads those of its own FROM.
+/// Returns whether the plan refers to columns of an outer query. A LATERAL subquery does not count, because it refers
+/// to its own FROM clause.
 pub(super) fn reads_outer(plan: &LogicalPlan) -> bool {
     match plan {
         LogicalPlan::Subquery(_) => false,
@@ -30,15 +41,15 @@ pub(super) fn reads_outer(plan: &LogicalPlan) -> bool {
     }
 }
 
-/// Whether there are such rows, which depends on columns from outside.
+/// Builds an EXISTS expression over a correlated plan.
 pub(super) fn exists(rows: LogicalPlan) -> Result<Expr> {
-    // No other column may have the name of one that the join needs.
+    // Project a constant, so that no output column has the name of a column that the join needs.
     let rows = Projection::try_new(vec![lit(true).alias("_row")], Arc::new(rows))?;
     let rows = joinable(LogicalPlan::Projection(rows))?;
     Ok(Expr::Exists(Exists::new(subquery(rows), false)))
 }
 
-/// The one value that the plan gives.
+/// Builds a scalar subquery expression over `plan`.
 pub(super) fn scalar(mut plan: LogicalPlan) -> Result<Expr> {
     if reads_outer(&plan) {
         plan = plan.transform_up(raised)?.data;
@@ -48,7 +59,7 @@ pub(super) fn scalar(mut plan: LogicalPlan) -> Result<Expr> {
     Ok(Expr::ScalarSubquery(subquery(plan)))
 }
 
-/// The same rows from a plan that can be joined.
+/// Returns an equivalent plan that DataFusion can decorrelate correctly.
 pub(super) fn joinable(plan: LogicalPlan) -> Result<LogicalPlan> {
     if !reads_outer(&plan) {
         return Ok(plan);
@@ -75,7 +86,8 @@ fn subquery(plan: LogicalPlan) -> Subquery {
     }
 }
 
-/// The rows that an aggregate makes one of. DataFusion knows its value where there are none.
+/// Returns the input of a top-level aggregate without GROUP BY. DataFusion handles such an aggregate correctly, even
+/// for empty input.
 fn aggregated(plan: &LogicalPlan) -> &LogicalPlan {
     match plan {
         _ if plan.contains_outer_reference() => plan,
@@ -88,7 +100,7 @@ fn aggregated(plan: &LogicalPlan) -> &LogicalPlan {
     }
 }
 
-/// Takes conditions on outer columns out of joins where they mean the same behind them, and puts them into one filter.
+/// Pulls correlated conditions above a join where that keeps their meaning, and merges them into one filter.
 fn raised(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let mut conditions = Vec::new();
     let plan = match plan {
@@ -118,7 +130,7 @@ fn raised(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     Ok(Transformed::yes(Arc::unwrap_or_clone(plan)))
 }
 
-/// The plan without its conditions on outer columns, if it is a filter.
+/// Moves the correlated conditions of a filter into `taken`, and returns the remaining plan.
 fn without_outer(plan: Arc<LogicalPlan>, taken: &mut Vec<Expr>) -> Result<Arc<LogicalPlan>> {
     match &*plan {
         LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => {
@@ -130,7 +142,7 @@ fn without_outer(plan: Arc<LogicalPlan>, taken: &mut Vec<Expr>) -> Result<Arc<Lo
     }
 }
 
-/// The conditions on outer columns, and the others.
+/// Splits a condition into its correlated and its uncorrelated conjuncts.
 fn split(condition: Expr) -> (Vec<Expr>, Vec<Expr>) {
     let conditions = split_conjunction_owned(condition).into_iter();
     conditions.partition(Expr::contains_outer)
@@ -143,14 +155,14 @@ fn filtered(plan: Arc<LogicalPlan>, conditions: Vec<Expr>) -> Result<Arc<Logical
     })
 }
 
-/// Refuses a plan that gives other rows when its conditions on outer columns come after it.
+/// Rejects a plan whose result would change if its correlated conditions were applied after it.
 fn check(plan: &LogicalPlan) -> Result<()> {
     plan.apply(|node| {
         if !reads_outer(node) {
             return Ok(TreeNodeRecursion::Jump);
         }
         if !matches!(node, LogicalPlan::Filter(_)) && node.contains_outer_reference() {
-            let what = "a column from outside of a subquery anywhere but in its WHERE";
+            let what = "a reference to an outer column outside the WHERE clause of a subquery";
             return Err(refused(Error::unsupported(what)));
         }
         match obstacle(node) {
@@ -162,11 +174,11 @@ fn check(plan: &LogicalPlan) -> Result<()> {
 }
 
 fn unsupported_step(step: &str) -> DataFusionError {
-    let what = format!("{step} in a subquery that reads columns from outside of it");
+    let what = format!("{step} in a correlated subquery");
     refused(Error::unsupported(what))
 }
 
-/// What the node does if conditions cannot be taken from below it.
+/// Returns the SQL name of the node's operation if conditions cannot be pulled up through it.
 fn obstacle(node: &LogicalPlan) -> Option<&'static str> {
     let (passes, step) = match node {
         LogicalPlan::Filter(_) | LogicalPlan::Projection(_) | LogicalPlan::Distinct(_) => {
@@ -176,7 +188,7 @@ fn obstacle(node: &LogicalPlan) -> Option<&'static str> {
             let groups = &aggregate.group_expr;
             let is_set = |group: &Expr| matches!(group, Expr::GroupingSet(_));
             let passes = !groups.is_empty() && !groups.iter().any(is_set);
-            (passes, "an inner aggregate over all rows")
+            (passes, "a nested aggregate without GROUP BY")
         }
         LogicalPlan::Join(join) => {
             let passes = match join.join_type {
@@ -189,7 +201,7 @@ fn obstacle(node: &LogicalPlan) -> Option<&'static str> {
         }
         LogicalPlan::SubqueryAlias(alias) => (keeps_columns(alias), AFTER_FROM),
         LogicalPlan::Limit(_) => (false, "LIMIT or OFFSET"),
-        LogicalPlan::Sort(_) => (false, "an inner ORDER BY"),
+        LogicalPlan::Sort(_) => (false, "a nested ORDER BY"),
         LogicalPlan::Union(_) => (false, "UNION"),
         LogicalPlan::Window(_) => (false, "a window function"),
         LogicalPlan::Unnest(_) => (false, "UNNEST"),
@@ -198,7 +210,8 @@ fn obstacle(node: &LogicalPlan) -> Option<&'static str> {
     (!passes).then_some(step)
 }
 
-/// Whether what is compared below is there above too, and is not taken for a column from outside.
+/// Returns whether the compared columns are still available above the alias, and cannot be mistaken for outer columns
+/// there.
 fn keeps_columns(alias: &SubqueryAlias) -> bool {
     let outer = alias.input.all_out_ref_exprs();
     let is_outer = outer.iter().any(|outer| {
@@ -210,7 +223,7 @@ fn keeps_columns(alias: &SubqueryAlias) -> bool {
     !is_outer && columns.all(|column| alias.input.schema().has_column(column))
 }
 
-/// All conditions on outer columns.
+/// Returns all correlated conditions of the plan.
 fn conditions(plan: &LogicalPlan) -> Vec<Expr> {
     let mut all = match plan {
         LogicalPlan::Subquery(_) => return Vec::new(),
@@ -221,7 +234,7 @@ fn conditions(plan: &LogicalPlan) -> Vec<Expr> {
     all
 }
 
-/// Gives what is compared with outer columns names of its own, if it needs them.
+/// Gives unique names to the expressions that are compared with outer columns, if they need them.
 fn with_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     let conditions = conditions(&plan);
     let columns = conditions.iter().flat_map(Expr::column_refs);
@@ -250,8 +263,8 @@ fn with_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan.data)
 }
 
-/// Whether an aggregate would see apart what belongs to one outer row. It groups by the columns of the conditions, also
-/// where they compare what is the same for several values: `CAST(at AS DATE) = outer.day`.
+/// Returns whether an aggregate would split the rows of one outer row into several groups. DataFusion groups by the
+/// columns in the conditions, even if a condition maps several values to one, as in `CAST(at AS DATE) = outer.day`.
 fn splits_groups(plan: &LogicalPlan) -> Result<bool> {
     let aggregates = |node: &LogicalPlan| match node {
         LogicalPlan::Aggregate(aggregate) => !aggregate.aggr_expr.is_empty(),
@@ -270,8 +283,8 @@ fn splits_groups(plan: &LogicalPlan) -> Result<bool> {
     Ok(plan.exists(|node| Ok(aggregates(node)))? && plan.exists(|node| Ok(splits(node)))?)
 }
 
-/// Whether the column that it compares is the same in all rows for which it holds. Below an aggregate DataFusion itself
-/// refuses other comparisons than `=`.
+/// Returns whether the compared column has the same value in all rows that satisfy the condition. Below an aggregate,
+/// DataFusion itself rejects comparisons other than `=`.
 fn fixes_column(condition: &Expr, schema: &DFSchema) -> bool {
     let Expr::BinaryExpr(BinaryExpr {
         left,
@@ -307,7 +320,7 @@ fn with_key(filter: Filter) -> Result<LogicalPlan> {
     Ok(Arc::unwrap_or_clone(plan))
 }
 
-/// The condition with columns for those parts that are the subquery's alone. They are added to `columns`.
+/// Replaces the parts of a condition that depend only on the subquery with new columns, which it adds to `columns`.
 fn keyed(condition: Expr, columns: &mut Vec<Expr>) -> Result<Expr> {
     let is_shared = condition
         .exists(|part| Ok(matches!(part, Expr::OuterReferenceColumn(..)) || is_subquery(part)))?;

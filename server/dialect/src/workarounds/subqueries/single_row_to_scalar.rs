@@ -1,8 +1,14 @@
-//! Subqueries that give one row at most: aggregates over all rows, and values.
+//! Corrects subqueries that return at most one row: aggregates without GROUP BY, and scalar subqueries.
 //!
-//! An aggregate without GROUP BY gives a row also where it finds none. DataFusion 55 knows that where the row is a value,
-//! and without HAVING; its joins for EXISTS, IN and the like take it for no row. So these are asked of the value, and so is
-//! HAVING. Nor does it know that a value is NULL where a subquery gives no row.
+//! An aggregate without GROUP BY returns a row even for empty input. DataFusion 55 handles that only in scalar
+//! subqueries without HAVING, and otherwise loses the row (the "count bug").
+//! `SELECT id FROM t WHERE EXISTS (SELECT count(*) FROM u WHERE u.t_id = t.id)` returns 1 and 2 instead of all three
+//! rows. This module rewrites EXISTS, IN, ANY, ALL and HAVING over such an aggregate in terms of scalar subqueries.
+//!
+//! DataFusion also overlooks that a scalar subquery is NULL when it returns no row:
+//! `SELECT (SELECT id FROM u WHERE id > 5) IS NULL` returns FALSE.
+//!
+//! Upstream, for the count bug: <https://github.com/apache/datafusion/issues/24960>
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,9 +26,9 @@ use super::multi_row_to_aggregate::single;
 use super::null_aware_predicates::{count_copy, keeps_one, unsorted};
 use super::pull_up_correlated_filters::{reads_outer, scalar};
 
-/// An aggregate over all rows that conditions on outer columns let through.
+/// A correlated subquery that consists of an aggregate without GROUP BY.
 pub(super) struct OneRow<'a> {
-    /// Of the subquery's first column, as an expression over the aggregate.
+    /// The subquery's first column, as an expression over the aggregate.
     value: Expr,
     having: Option<Expr>,
     plan: &'a Arc<LogicalPlan>,
@@ -59,7 +65,7 @@ impl<'a> OneRow<'a> {
         })
     }
 
-    /// Whether HAVING lets the row pass; `None` if there is none.
+    /// Returns an expression that is true if the row satisfies HAVING, or `None` if there is no HAVING.
     pub fn is_there(&self, schema: &DFSchema, copied: &mut usize) -> Result<Option<Expr>> {
         let Some(having) = &self.having else {
             return Ok(None);
@@ -68,7 +74,7 @@ impl<'a> OneRow<'a> {
         Ok(Some(passes.is_true()))
     }
 
-    /// How an expression of the query around it compares with the row, or with no row.
+    /// Returns the comparison of an outer expression with the row, allowing for HAVING to remove the row.
     pub fn compared(
         &self,
         expr: Expr,
@@ -94,7 +100,8 @@ impl<'a> OneRow<'a> {
         scalar(LogicalPlan::Projection(row))
     }
 
-    /// An expression over the aggregate as one of the query around it, where each column is a subquery.
+    /// Rewrites an expression over the aggregate for use in the outer query. Each aggregate column becomes a scalar
+    /// subquery.
     fn seen_outside(&self, expr: &Expr, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
         let seen = expr.clone().transform(|part| match part {
             Expr::Column(column) => {
@@ -114,7 +121,7 @@ impl<'a> OneRow<'a> {
     }
 }
 
-/// The value of a subquery, which is NULL where it gives no row.
+/// Rewrites a scalar subquery so that it is NULL when it returns no row.
 pub(super) fn value(subquery: Subquery, schema: &DFSchema, copied: &mut usize) -> Result<Expr> {
     let plan = &subquery.subquery;
     let unlimited = match &**plan {
@@ -144,7 +151,8 @@ pub(super) fn value(subquery: Subquery, schema: &DFSchema, copied: &mut usize) -
     })
 }
 
-/// The optimizer may make an inner one of it, whose columns are never NULL.
+/// Returns whether the plan has an outer join. The optimizer may turn it into an inner join, whose columns are no
+/// longer nullable.
 fn has_outer_join(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| {
         Ok(matches!(node, LogicalPlan::Join(join) if join.join_type != JoinType::Inner))
@@ -166,7 +174,7 @@ static OR_NULL: LazyLock<ScalarUDF> = LazyLock::new(|| {
     })
 });
 
-/// Its argument, which the optimizer has to take for one that may be NULL.
+/// An identity function that the optimizer must treat as nullable.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct OrNull {
     signature: Signature,

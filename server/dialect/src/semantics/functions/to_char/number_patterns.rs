@@ -1,4 +1,5 @@
-//! Patterns of numbers: `FM9,999.00`. Those that move the point or change the notation are refused by name.
+//! Numeric patterns of `to_char`, such as `FM9,999.00`. Patterns that shift the decimal point or change the notation
+//! are rejected as unsupported.
 
 use datafusion::common::{Result, exec_err, not_impl_err};
 use kalam_link_core::Decimal;
@@ -8,24 +9,26 @@ use super::{eat, eat_text, in_case_of, ordinal_suffix};
 
 const REFUSED: [&str; 6] = ["EEEE", "PL", "PR", "RN", "V", "L"];
 
+/// A parsed numeric pattern.
 pub(super) struct NumberPattern {
     items: Vec<Item>,
-    /// `FM`: no spaces that fill up, and no zeros at the end but those of `0`.
+    /// Fill mode (`FM`), which suppresses padding spaces, and trailing zeros other than those of `0` positions.
     is_tight: bool,
-    /// The places before the point, each `9` or `0`.
+    /// The digit positions before the decimal point, each `9` or `0`.
     whole: String,
-    /// Those after it.
+    /// The digit positions after the decimal point.
     fraction: String,
 }
 
+/// One element of a numeric pattern.
 #[derive(PartialEq, Eq)]
 enum Item {
     Digit,
     Point,
     Group,
-    /// `S`: right before the first digit, or after the last.
+    /// `S`: a sign directly before the first digit or after the last one.
     SignBeside,
-    /// `MI` and `SG`, with what stands for a positive number.
+    /// `MI` or `SG`, with the character that marks a positive number.
     Sign(char),
     Ordinal(&'static str),
     Text(String),
@@ -58,7 +61,7 @@ impl NumberPattern {
                     Item::Digit
                 }
                 Some("." | "D") if has_point => {
-                    return exec_err!("the pattern of to_char has two points");
+                    return exec_err!("the pattern of to_char has two decimal points");
                 }
                 Some("." | "D") => {
                     has_point = true;
@@ -86,7 +89,7 @@ impl NumberPattern {
         Ok(pattern)
     }
 
-    /// `number` is the text of one.
+    /// Formats a number, which is given as a string.
     pub fn write(&self, number: &str) -> String {
         let (whole, fraction) = self.digits(number.trim_start_matches('-'));
         let is_negative = number.starts_with('-')
@@ -137,7 +140,8 @@ impl NumberPattern {
         text
     }
 
-    /// The digits that are shown before and after the point; `#` in each place if the number does not fit.
+    /// Returns the digits to print before and after the decimal point, or `#` in every position if the number does not
+    /// fit.
     fn digits(&self, number: &str) -> (String, String) {
         let text = self.rounded(number).map(|number| number.to_string());
         let parts = text

@@ -1,4 +1,4 @@
-//! Patterns of times and intervals: `YYYY-MM-DD HH24:MI`.
+//! Date, time and interval patterns of `to_char`, such as `YYYY-MM-DD HH24:MI`.
 
 use chrono::{Datelike as _, NaiveDate, NaiveDateTime, Timelike as _};
 use datafusion::common::{Result, exec_err};
@@ -6,7 +6,7 @@ use datafusion::common::{Result, exec_err};
 use super::{eat, eat_text, in_case_of, ordinal_suffix};
 use crate::semantics::functions::date_time::SECOND_MICROS;
 
-/// Each comes before those that it begins with.
+/// The field names. A name comes before any name that is a prefix of it.
 const FIELDS: &str = "A.D. A.M. AD AM B.C. BC CC DAY Day DDD DD DY Dy D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW IYYY \
     IYY IY I J MI MM MONTH Month MON Mon MS OF P.M. PM Q RM SSSSS SSSS SS TZH TZM TZ US WW W Y,YYY YYYY YYY YY Y";
 
@@ -17,19 +17,19 @@ const ROMAN_MONTHS: [&str; 12] = [
 /// The Julian day of the day before 0001-01-01.
 const JULIAN_DAYS_BEFORE_CE: i32 = 1_721_425;
 
-/// A time or an interval, taken apart.
+/// The components of a timestamp or an interval.
 pub(super) struct Parts {
-    /// An interval has none.
+    /// The date, or `None` for an interval.
     date: Option<NaiveDate>,
     year: i32,
     month: i32,
     day: i32,
-    /// Since midnight; of an interval, all but its months and days.
+    /// The microseconds since midnight. For an interval, everything except its months and days.
     micros: i64,
     zone: &'static str,
 }
 
-/// What a field shows, and to how many characters it is filled up.
+/// The value of a field, with the width to which it is padded.
 enum Shown {
     Number(i64, usize),
     Word(String, usize),
@@ -59,7 +59,7 @@ impl Parts {
         }
     }
 
-    /// `None` if the field needs a date and there is none.
+    /// Returns the value of `field`, or `None` if the field needs a date and there is none.
     fn show(&self, field: &str) -> Option<Shown> {
         let seconds = self.micros / SECOND_MICROS;
         let hours = seconds / 3_600;
@@ -88,7 +88,7 @@ impl Parts {
             "TZ" => word(self.zone),
             "TZH" | "OF" => word("+00"),
             "TZM" => word("00"),
-            // Says how strictly text is read; it writes nothing.
+            // FX affects only parsing and prints nothing.
             "FX" => word(""),
             _ => return show_date(self.date?, field),
         })
@@ -123,7 +123,7 @@ fn show_date(date: NaiveDate, field: &str) -> Option<Shown> {
     })
 }
 
-/// With four digits it is the whole year.
+/// Returns the last `digits` digits of the year, or the whole year if `digits` is 4.
 fn last_digits(year: i32, digits: usize) -> Shown {
     let shown = if digits < 4 {
         year % 10_i32.pow(digits as u32)
@@ -133,18 +133,21 @@ fn last_digits(year: i32, digits: usize) -> Shown {
     Shown::Number(shown.into(), digits)
 }
 
+/// A parsed date and time pattern.
 pub(super) struct TimePattern<'a>(Vec<Item<'a>>);
 
+/// One element of a date and time pattern.
 enum Item<'a> {
     Text(String),
     Field(Field<'a>),
 }
 
+/// A field of a pattern, with its modifiers.
 struct Field<'a> {
     /// One of [`FIELDS`].
     name: &'static str,
     written: &'a str,
-    /// `FM`, which leaves out the filling; `TM`, which does so for words; or nothing.
+    /// `FM`, which suppresses padding, or `TM`, which suppresses it for words only.
     prefix: Option<&'static str>,
     /// `TH` or `th`.
     ordinal: Option<&'a str>,
