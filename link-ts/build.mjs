@@ -1,4 +1,4 @@
-// Builds the npm package: Rust to wasm, wasm into JavaScript, JavaScript and types into dist/.
+// Builds the npm package: compiles the Rust core to WebAssembly, embeds it, and writes bundles and types to dist/.
 import { execFileSync } from "node:child_process";
 import {
   copyFileSync,
@@ -18,7 +18,7 @@ const dist = join(here, "dist");
 const target =
   process.env.CARGO_TARGET_DIR ?? join(homedir(), ".cache/kalamdb/target");
 const CRATE = "kalam_link_wasm";
-// What Rust's own target uses: every runtime of the last years has it.
+// The WebAssembly features that Rust's target enables by default. All recent runtimes support them.
 const FEATURES = [
   "--enable-bulk-memory",
   "--enable-multivalue",
@@ -27,7 +27,7 @@ const FEATURES = [
   "--enable-reference-types",
   "--enable-sign-ext",
 ];
-const BOUND = join(wasm, `${CRATE}_bg.wasm`);
+const WASM_FILE = join(wasm, `${CRATE}_bg.wasm`);
 
 const run = (command, args) =>
   execFileSync(command, args, { cwd: join(here, ".."), stdio: "inherit" });
@@ -36,7 +36,7 @@ async function compile() {
   rmSync(wasm, { recursive: true, force: true });
   run("wasm-pack", [
     ...["build", "--target", "web", "--profile", "wasm", "--out-dir", wasm],
-    // It would download wasm-bindgen and wasm-opt.
+    // Stop wasm-pack from downloading wasm-bindgen and wasm-opt.
     ...["--mode", "no-install", "--no-opt", "--no-pack"],
     ...["link-wasm", "--locked", "--target-dir", target],
   ]);
@@ -45,17 +45,17 @@ async function compile() {
   run(process.execPath, [
     optimizer,
     ...["-Oz", "--strip-debug", "--strip-producers", ...FEATURES],
-    // With its control flow rebuilt, it packs nearly a hundredth smaller.
+    // Rebuilding the control flow makes the compressed module almost 1% smaller.
     ...["--flatten", "--rereloop", "-Oz", "-Oz"],
     // Similar functions compress better than one merged function with extra parameters.
     "--skip-pass=merge-similar-functions",
-    // A browser compiles a function when it is first called: one that everything is put into keeps the first row waiting.
+    // Limit inlining. Browsers compile a function on its first call, so one huge function delays the first row.
     ...["--one-caller-inline-max-function-size", "100"],
-    ...[BOUND, "-o", BOUND],
+    ...[WASM_FILE, "-o", WASM_FILE],
   ]);
 }
 
-/** Where Rust begins to build a panic message. */
+/** The functions in which Rust starts to build a panic message. */
 const PANIC_FUNCTIONS = ["::panicking::panic_fmt", "::str::slice_error_fail"];
 
 /**
@@ -64,7 +64,7 @@ const PANIC_FUNCTIONS = ["::panicking::panic_fmt", "::str::slice_error_fail"];
  */
 async function trapOnPanic() {
   const { default: binaryen } = await import("binaryen");
-  const module = binaryen.readBinary(readFileSync(BOUND));
+  const module = binaryen.readBinary(readFileSync(WASM_FILE));
   const functions = Array.from({ length: module.getNumFunctions() }, (_, at) =>
     module.getFunctionByIndex(at),
   );
@@ -75,7 +75,7 @@ async function trapOnPanic() {
     if (!found) throw new Error(`the wasm has no function ${name}`);
     binaryen.Function.setBody(found, module.unreachable());
   }
-  writeFileSync(BOUND, module.emitBinary());
+  writeFileSync(WASM_FILE, module.emitBinary());
   module.dispose();
 }
 
@@ -88,10 +88,10 @@ const packedCore = {
       namespace: "packed",
     }));
     onLoad({ filter: /.*/, namespace: "packed" }, async () => {
-      // Packs a twentieth smaller than zlib does, in seconds instead of milliseconds. Loaded here, because from then on
-      // it prints its own source with every error.
+      // Zopfli's output is 5% smaller than zlib's, but takes seconds instead of milliseconds. It is imported late
+      // because, once loaded, it prints its own source with every error.
       const { zlibAsync } = await import("@gfx/zopfli");
-      const packed = Buffer.from(await zlibAsync(readFileSync(BOUND), {}));
+      const packed = Buffer.from(await zlibAsync(readFileSync(WASM_FILE), {}));
       return {
         contents: `export default ${JSON.stringify(packed.toString("base64"))};`,
       };
@@ -99,7 +99,7 @@ const packedCore = {
   },
 };
 
-/** Where the package keeps the wasm, for runtimes that import it as a module. */
+/** Resolves `.wasm` imports to the packaged file, for runtimes that import WebAssembly as a module. */
 const packagedWasm = {
   name: "packaged-wasm",
   setup({ onResolve }) {
@@ -110,7 +110,7 @@ const packagedWasm = {
   },
 };
 
-/** Makes parts of the package take errors from its main part, so that there is one class `KalamError`. */
+/** Makes the secondary entry points import errors from the main one, so that there is only one `KalamError` class. */
 const sharedErrors = {
   name: "shared-errors",
   setup({ onResolve }) {
@@ -125,7 +125,7 @@ const common = {
   outDir: dist,
   target: "es2022",
   platform: "neutral",
-  // Consumers need not have the library of `await using`.
+  // Users should not have to enable the type library for `await using` themselves.
   dts: { banner: '/// <reference lib="esnext.disposable" />' },
   minify: true,
   treeshake: true,
@@ -135,7 +135,10 @@ const common = {
   silent: true,
 };
 
-/** jsdom says that it is a browser, and hides these globals of Node. Bundlers do not follow a name in a variable. */
+/**
+ * A shim for jsdom, which selects the browser build but hides these Node globals. The module names are in a variable so
+ * that bundlers do not resolve them.
+ */
 const JSDOM_GLOBALS = `"use strict";
 var [TextEncoder, TextDecoder, DecompressionStream] = [["TextEncoder", "util"], ["TextDecoder", "util"], ["DecompressionStream", "stream/web"]]
   .map(([name, from]) => globalThis[name] ?? module.require(from)[name]);`;
@@ -152,7 +155,7 @@ async function bundle() {
     ...common,
     format: ["esm"],
     entry: entry("browser"),
-    // Chromium then compiles all of it while it loads, beside the page, and not function by function at the first call.
+    // Makes Chromium compile all functions in the background during loading, instead of each on its first call.
     banner: { js: "//# allFunctionsCalledOnLoad" },
   });
   await build({
@@ -175,12 +178,12 @@ async function bundle() {
   // Bundling drops directives.
   for (const name of ["react.js", "react.cjs"]) prepend(name, '"use client";');
   mkdirSync(join(dist, "wasm"), { recursive: true });
-  copyFileSync(BOUND, join(dist, "wasm", `${CRATE}_bg.wasm`));
+  copyFileSync(WASM_FILE, join(dist, "wasm", `${CRATE}_bg.wasm`));
 }
 
 if (!process.argv.includes("--js-only")) await compile();
 await bundle();
-// Whoever gets the package gets the licence with it.
+// The license must be distributed with the package.
 copyFileSync(join(here, "../LICENSE"), join(here, "LICENSE"));
 // Fails when the package is larger than package.json allows.
 run("npm", ["run", "--silent", "--workspace", "kalam-link", "size"]);

@@ -1,4 +1,4 @@
-// Builds the package when npm takes it from a git URL, or packs a clone in which nothing was built.
+// Builds the package when npm installs it from a git URL, or packs a clone that has not been built.
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { fileURLToPath } from "node:url";
@@ -7,7 +7,7 @@ process.chdir(fileURLToPath(new URL(".", import.meta.url)));
 
 // npm also runs this while `make setup` installs the tools.
 if (process.env.npm_command !== "ci" && !existsSync("dist/wasm")) {
-  // Standard output is npm's: `npm pack` names its file there.
+  // Keep standard output clean, because `npm pack` prints the tarball's name there.
   const stdio = ["ignore", process.stderr, process.stderr];
   execFileSync("../scripts/setup.sh", ["wasm"], { stdio });
   execFileSync(process.execPath, ["build.mjs"], { stdio });

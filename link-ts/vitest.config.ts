@@ -3,7 +3,7 @@ import { defineConfig } from "vitest/config";
 export default defineConfig({
   test: {
     include: ["test/**/*.test.ts", "test/**/*.test.tsx"],
-    // Nothing is bounded in time but what never ends.
+    // The timeouts only catch hangs. They are not performance limits.
     testTimeout: 120_000,
     hookTimeout: 120_000,
   },

@@ -1,5 +1,5 @@
-// Measures in a page: what one frame costs the client and what it costs without it. Sockets here are objects that
-// hand over frames, so that nothing but the client is measured.
+// In-page benchmarks of the cost per frame, with the client and with a handwritten baseline. The sockets are fakes, so
+// that only the client is measured.
 
 import { Auth, createClient } from "/browser.js";
 
@@ -31,7 +31,7 @@ const schema = FIELDS.map(([name, data_type, flags], index) => ({
   flags,
 }));
 
-/** A socket whose frames come from the page. */
+/** A fake socket whose frames the benchmark supplies. */
 class PageSocket {
   static last;
   sent = [];
@@ -110,7 +110,7 @@ const batch = (id, rows, number, has_more) =>
     },
   });
 
-/** The middle time of each way. They take turns, so that whatever else the machine does meets all of them. */
+/** Returns the median time of each variant. The variants alternate, so that background load affects all equally. */
 async function inTurns(...ways) {
   const times = ways.map(() => []);
   for (let turn = 0; turn < TURNS; turn += 1)
@@ -118,7 +118,7 @@ async function inTurns(...ways) {
   return times.map((list) => list.sort((a, b) => a - b)[TURNS >> 1]);
 }
 
-/** ms to take frames that come as those of a socket do: one a task. */
+/** Returns the milliseconds needed to process frames that arrive one per task, as they do from a real socket. */
 async function inTasks(frames, take) {
   const { port1, port2 } = new MessageChannel();
   const begun = performance.now();
@@ -140,7 +140,7 @@ async function inTasks(frames, take) {
   return took;
 }
 
-/** µs of a batch of 1,000 rows: from the frame to objects in a callback. */
+/** Measures the microseconds from a frame of 1,000 rows to objects in a callback. */
 async function batches() {
   const frames = (id) =>
     Array.from({ length: BATCHES }, (_, number) => {
@@ -173,7 +173,7 @@ async function batches() {
   return { ours: (ours * 1000) / BATCHES, parse: (alone * 1000) / BATCHES };
 }
 
-/** What one would write by hand: rows in key order, a new array for each change, and somebody who is told. */
+/** The handwritten baseline: rows in key order, a new array for each change, and one listener. */
 class ByHand {
   rows = [];
   onRows = () => {};
@@ -204,7 +204,7 @@ class ByHand {
     else rows.splice(at, 0, row);
   }
 
-  /** Where the row is or belongs. */
+  /** Returns the row's index, or its insertion point. */
   find(rows, id) {
     let [low, high] = [0, rows.length];
     while (low < high) {
@@ -216,11 +216,11 @@ class ByHand {
   }
 }
 
-/** ms of 20,000 single changes of rows that both keep, without what the tasks cost in which they come. */
+/** Measures the milliseconds for 20,000 single-row changes in both variants, excluding task overhead. */
 async function changes() {
   const frames = (id) =>
     Array.from({ length: CHANGES }, (_, n) => {
-      // Half are new rows, half change an old one.
+      // Half of the changes are inserts, and half are updates.
       const key = n % 2 === 0 ? ROWS + n : (n * 7) % ROWS;
       const row = {
         ...rowOf(key),
@@ -266,7 +266,7 @@ async function changes() {
   };
   const nothing = () => inTasks(frames("s1"), () => {});
   const [ours, hand, tasks] = await inTurns(client, byHand, nothing);
-  // From those at the beginning to one more for every second change.
+  // The row count grows by one for every second change.
   if (lengths.size !== CHANGES / 2 + 1)
     throw new Error(`${lengths.size} lengths`);
   return { ours: ours - tasks, byHand: hand - tasks };

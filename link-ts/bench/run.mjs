@@ -1,5 +1,5 @@
-// Measures the client in Chromium (K2 of `kalam bench`'s catalogue): npm run bench -w kalam-link
-// KALAMDB_SERVER_BINARY chooses the server; without it the one of `make run` is taken.
+// Benchmarks the client in Chromium (K2 in the `kalam bench` catalogue). Run it with `npm run bench -w kalam-link`.
+// KALAMDB_SERVER_BINARY selects the server binary, which defaults to the one that `make run` builds.
 import { spawn } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
@@ -68,7 +68,7 @@ function startDatabase(folder) {
   });
 }
 
-/** What `measure` gives in a page of its own. */
+/** Runs `measure` in a new page and returns its result. */
 async function inFreshPage(browser, pages, measure, argument) {
   const context = await browser.newContext();
   const page = await context.newPage();
@@ -78,7 +78,7 @@ async function inFreshPage(browser, pages, measure, argument) {
   return took;
 }
 
-/** ms that a page needs to import anything at all. */
+/** Measures the baseline cost of any import, in milliseconds. */
 const emptyImport = (browser, pages) =>
   inFreshPage(browser, pages, async () => {
     const begun = performance.now();
@@ -86,7 +86,7 @@ const emptyImport = (browser, pages) =>
     return performance.now() - begun;
   });
 
-/** ms from the import of the package to the first row: with a token, or with a password. */
+/** Measures the milliseconds from importing the package to the first row, with a token or a password. */
 const firstRow = (browser, pages, database, token) =>
   inFreshPage(
     browser,

@@ -1,8 +1,9 @@
+// Credentials, and the cache that turns them into access tokens.
 import { KalamError } from "./errors.js";
-import type { Http, LoginAnswer } from "./http.js";
+import type { Http, LoginResponse } from "./http.js";
 
 /**
- * Who the client is; made by {@link Auth}.
+ * The credentials of a client. Create them with {@link Auth}.
  *
  * @example
  * ```ts
@@ -17,13 +18,14 @@ export type AuthKind =
   | { kind: "exchange"; token: string };
 
 /**
- * A function that is asked on every dial, and before the token in use ends.
+ * A function that supplies credentials. The client calls it for every connection attempt, and before the current token
+ * expires.
  *
  * @example
  * ```ts
  * const auth: AuthProvider = async () => {
- *   const answer = await fetch("/token");
- *   return Auth.jwt(await answer.text());
+ *   const response = await fetch("/token");
+ *   return Auth.jwt(await response.text());
  * };
  * createClient({ url: "http://localhost:8080", auth });
  * ```
@@ -31,7 +33,7 @@ export type AuthKind =
 export type AuthProvider = () => AuthKind | Promise<AuthKind>;
 
 /**
- * Credentials for {@link createClient}.
+ * Constructors for the `auth` option of {@link createClient}.
  *
  * @example
  * ```ts
@@ -40,35 +42,35 @@ export type AuthProvider = () => AuthKind | Promise<AuthKind>;
  * ```
  */
 export const Auth = {
-  /** Signs in once with a password and then uses tokens, which it renews. */
+  /** Signs in with a password once, then uses access tokens and refreshes them automatically. */
   basic: (user: string, password: string): AuthKind => ({
     kind: "basic",
     user,
     password,
   }),
-  /** A token that somebody else obtained. When it ends, so does the connection. */
+  /** Uses an existing token or API key. The client cannot refresh it, so the connection closes when it expires. */
   jwt: (token: string): AuthKind => ({ kind: "jwt", token }),
-  /** Exchanges the token of an OIDC provider for a session, which it refreshes. The provider needs `allow_exchange`. */
+  /** Exchanges an OIDC provider's token for a session and refreshes that. The provider needs `allow_exchange`. */
   exchange: (token: string): AuthKind => ({ kind: "exchange", token }),
-  /** Nobody: enough for what a server offers without a token. */
+  /** Sends no credentials. Only requests that need no authentication succeed. */
   none: (): AuthKind => ({ kind: "none" }),
 };
 
-/** Why a token is wanted: see `ask` in the core. */
+/** The reason for requesting a token. See `ask` in the core. */
 export type TokenReason = "use" | "dial" | "expiring" | "refused";
 
-/** The tokens in use, shared by HTTP and the socket. One sign-in or refresh runs at a time. */
+/** The token cache that HTTP requests and the WebSocket share. At most one sign-in or refresh is in flight. */
 export class TokenSource {
   readonly #http: Http;
   readonly #auth: AuthKind | AuthProvider;
-  /** When a token should be renewed, in ms since 1970. */
+  /** Returns the time at which a token should be refreshed, in milliseconds since the Unix epoch. */
   readonly #refreshAt: (token: string) => number | undefined;
   #access: string | undefined;
   /** The refresh token, which is used only while `auth` has the credentials that started its session. */
   #session: { refresh: string; credentials: string } | undefined;
-  #running: Promise<string | undefined> | undefined;
-  /** What the first call gets. */
-  #early: Promise<string | undefined> | undefined;
+  #inFlight: Promise<string | undefined> | undefined;
+  /** The token prefetched by `begin`, which the first `get` returns. */
+  #prefetched: Promise<string | undefined> | undefined;
   /** Whether retrying rejected credentials can help. Never for a password, because retries would lock the account. */
   mayChange = false;
 
@@ -82,37 +84,47 @@ export class TokenSource {
     this.#refreshAt = refreshAt;
   }
 
-  /** Begins to fetch the first token, since the core takes a moment to load. */
+  /** Starts fetching the first token, so that the request overlaps with loading the core. */
   begin(): void {
-    if (this.#access || this.#running || this.#early) return;
-    this.#early = this.#fetch("dial");
-    // Whoever asks hears of it.
-    this.#early.catch(() => {});
+    if (this.#access || this.#inFlight || this.#prefetched) return;
+    this.#prefetched = this.#fetch("dial");
+    // The first caller of `get` receives the error.
+    this.#prefetched.catch(() => {});
   }
 
-  /** A token, or none for nobody. `not` is one that was refused. */
-  async get(reason: TokenReason, not?: string): Promise<string | undefined> {
-    if (this.#early) {
-      this.#running = this.#once(this.#early);
-      this.#early = undefined;
-      return this.#running;
+  /** Returns a token, or `undefined` for an anonymous client. `rejected` is a token that the server has rejected. */
+  async get(
+    reason: TokenReason,
+    rejected?: string,
+  ): Promise<string | undefined> {
+    if (this.#prefetched) {
+      this.#inFlight = this.#clearWhenSettled(this.#prefetched);
+      this.#prefetched = undefined;
+      return this.#inFlight;
     }
-    const known = this.#access;
+    const cached = this.#access;
     const wantsFresh = reason === "expiring" || reason === "refused";
-    // The function may say that the user is another one, whatever is known.
-    const mustAsk = reason === "dial" && typeof this.#auth === "function";
-    const isUsable = known !== undefined && !mustAsk && !this.#isDue(known);
-    // Somebody may have fetched a fresh one since.
-    if (isUsable && (!wantsFresh || (not !== undefined && known !== not)))
-      return known;
-    this.#running ??= this.#once(this.#fetch(reason));
-    return this.#running;
+    // Call the `auth` function even if a token is cached, because it may now return a different user.
+    const mustCallProvider =
+      reason === "dial" && typeof this.#auth === "function";
+    const isUsable =
+      cached !== undefined && !mustCallProvider && !this.#isDue(cached);
+    // Another caller may already have replaced the rejected token.
+    if (
+      isUsable &&
+      (!wantsFresh || (rejected !== undefined && cached !== rejected))
+    )
+      return cached;
+    this.#inFlight ??= this.#clearWhenSettled(this.#fetch(reason));
+    return this.#inFlight;
   }
 
-  /** What runs, until it ends. */
-  #once(fetching: Promise<string | undefined>): Promise<string | undefined> {
+  /** Clears the in-flight request once `fetching` settles. */
+  #clearWhenSettled(
+    fetching: Promise<string | undefined>,
+  ): Promise<string | undefined> {
     return fetching.finally(() => {
-      this.#running = undefined;
+      this.#inFlight = undefined;
     });
   }
 
@@ -133,7 +145,7 @@ export class TokenSource {
         return undefined;
       case "jwt":
         if (isFixed && (reason === "expiring" || reason === "refused"))
-          throw this.#noOther(auth.token, reason);
+          throw this.#cannotRefresh(auth.token, reason);
         this.#access = auth.token;
         return auth.token;
       case "basic":
@@ -148,21 +160,21 @@ export class TokenSource {
         throw new KalamError({
           code: "INVALID_INPUT",
           message:
-            "`auth` is none of Auth.basic, Auth.jwt, Auth.exchange and Auth.none",
+            "`auth` must be Auth.basic, Auth.jwt, Auth.exchange or Auth.none",
         });
     }
   }
 
-  #noOther(token: string, reason: TokenReason): KalamError {
+  #cannotRefresh(token: string, reason: TokenReason): KalamError {
     if (reason === "refused" && !this.#isDue(token))
       return new KalamError({
         code: "INVALID_CREDENTIALS",
-        message: "the server refused the token, and there is no other",
+        message: "the server rejected the token",
       });
     return new KalamError({
       code: "TOKEN_EXPIRED",
-      message: "the token has ended, and there is no other",
-      hint: "give `auth` as a function that fetches fresh ones",
+      message: "the token has expired",
+      hint: "set `auth` to a function that fetches new tokens",
     });
   }
 
@@ -173,23 +185,25 @@ export class TokenSource {
     } catch (cause) {
       throw new KalamError({
         code: "MISSING_AUTHORIZATION",
-        message: `the function given as \`auth\` failed: ${String(cause)}`,
+        message: `the \`auth\` function failed: ${String(cause)}`,
         retryable: true,
         cause,
       });
     }
   }
 
-  /** Refreshes the session, or starts a new one if there is none or it is over. */
+  /** Refreshes the session, or starts a new one if there is none or it has expired. */
   async #signIn(
     credentials: string,
-    start: () => Promise<LoginAnswer>,
+    start: () => Promise<LoginResponse>,
   ): Promise<string> {
     this.#access = undefined;
     // The session survives a network error here: the token that started it may have expired long ago.
     const refreshed =
       this.#session &&
-      (await this.#http.refresh(this.#session.refresh).catch(unlessRefused));
+      (await this.#http
+        .refresh(this.#session.refresh)
+        .catch(ignoreUnauthorized));
     this.#session = undefined;
     const tokens = refreshed ?? (await start());
     this.#session = { refresh: tokens.refresh_token, credentials };
@@ -199,6 +213,6 @@ export class TokenSource {
 }
 
 /** Ignores a 401 and rethrows every other error. */
-export function unlessRefused(error: KalamError): undefined {
+export function ignoreUnauthorized(error: KalamError): undefined {
   if (error.status !== 401) throw error;
 }

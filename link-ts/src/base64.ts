@@ -1,4 +1,7 @@
-/** In the engine where it can: the loop runs before anything is compiled, and takes a dozen times as long. */
+/**
+ * Decodes base64, natively where possible. The fallback loop runs before the JIT has compiled it, and is about 12 times
+ * slower.
+ */
 export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
   const engine = Uint8Array as {
     fromBase64?: (text: string) => Uint8Array<ArrayBuffer>;
@@ -10,7 +13,7 @@ export function fromBase64(text: string): Uint8Array<ArrayBuffer> {
   return bytes;
 }
 
-/** Few enough for the arguments of one call. */
+/** A chunk size that stays below the engine's limit on function arguments. */
 const CHUNK_BYTES = 8192;
 
 export function toBase64(bytes: Uint8Array): string {

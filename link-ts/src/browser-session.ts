@@ -1,8 +1,10 @@
-import { Auth, type AuthProvider, unlessRefused } from "./auth.js";
-import { Http, type LoginAnswer } from "./http.js";
+// A cookie-based session for web apps that are served from the server's own origin.
+import { Auth, type AuthProvider, ignoreUnauthorized } from "./auth.js";
+import { Http, type LoginResponse } from "./http.js";
 
 /**
- * Who is signed in to a {@link BrowserSession}. After it has `ended`, calls wait until the same user signs in again.
+ * The sign-in state of a {@link BrowserSession}. `ended` means that the session has expired or was revoked. Requests
+ * then wait until the same user signs in again.
  *
  * @example
  * ```ts
@@ -17,8 +19,8 @@ const KEY = "kalam-session";
 const SIGNED_OUT: SessionState = { kind: "signed_out" };
 
 /**
- * A sign-in that outlasts reloads, for pages of the server's own origin. No password is kept, and the refresh token stays in
- * the server's cookie, where no script reads it.
+ * A session that survives page reloads, for web apps on the server's own origin. The password is never stored. The
+ * refresh token stays in an HttpOnly cookie, which scripts cannot read.
  *
  * @example
  * ```ts
@@ -30,80 +32,86 @@ const SIGNED_OUT: SessionState = { kind: "signed_out" };
 export class BrowserSession {
   readonly #http = new Http([location.origin], fetch);
   readonly #listeners = new Set<() => void>();
-  /** Of this tab. */
-  #kept: { state: SessionState; token?: string; renewAt?: number } = JSON.parse(
-    sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY) ?? "null",
-  ) ?? { state: SIGNED_OUT };
+  /** The state and access token of this tab. */
+  #stored: { state: SessionState; token?: string; renewAt?: number } =
+    JSON.parse(
+      sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY) ?? "null",
+    ) ?? { state: SIGNED_OUT };
 
+  /** The current sign-in state. */
   get state(): SessionState {
-    return this.#kept.state;
+    return this.#stored.state;
   }
 
-  /** Calls a function after each change of the state. Returns one that ends it. */
+  /** Calls `listener` after each state change. Returns a function that removes it. */
   readonly onChange = (listener: () => void): (() => void) => {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   };
 
+  /** Signs in with a password. */
   async signIn(user: string, password: string): Promise<void> {
     this.#accept(await this.#http.login(user, password));
   }
 
-  /** Signs in with the token of an OIDC provider, which needs `allow_exchange`. */
+  /** Signs in with an OIDC provider's token. The provider needs `allow_exchange`. */
   async exchange(token: string): Promise<void> {
     this.#accept(await this.#http.exchange(token));
   }
 
-  /** Ends the session on the server, and so in all tabs. */
+  /** Revokes the session on the server, which signs out all tabs. */
   async signOut(): Promise<void> {
     if (this.state.kind === "signed_in")
-      await this.#http.logout(this.#kept.token).catch(unlessRefused);
-    this.#keep(SIGNED_OUT);
+      await this.#http.logout(this.#stored.token).catch(ignoreUnauthorized);
+    this.#store(SIGNED_OUT);
   }
 
-  /** The `auth` of a client that is never to run anything as another user. */
+  /**
+   * Returns the `auth` option for a client that must only ever run as `user`. Its requests wait while that user is not
+   * signed in.
+   */
   authOf(user: string): AuthProvider {
     return async () => {
       for (;;) {
-        const { state, token, renewAt = 0 } = this.#kept;
+        const { state, token, renewAt = 0 } = this.#stored;
         if (state.kind !== "signed_in" || state.user !== user) {
           await this.#changed();
           continue;
         }
-        // A client asks for every dial, and also when its token was refused.
+        // The client calls this function both to connect and after a rejection, so check that the token still works.
         if (
           token &&
           Date.now() < renewAt &&
           (await this.#http
             .sql('{"sql":"SELECT 1"}', token)
-            .catch(unlessRefused))
+            .catch(ignoreUnauthorized))
         )
           return Auth.jwt(token);
-        const refresh = () => this.#http.refresh().catch(unlessRefused);
-        // Tabs take turns: a refresh token that is used twice ends the session.
-        const answer = await (navigator.locks?.request(KEY, refresh) ??
+        const refresh = () => this.#http.refresh().catch(ignoreUnauthorized);
+        // Serialize refreshes across tabs, because using a refresh token twice revokes the session.
+        const response = await (navigator.locks?.request(KEY, refresh) ??
           refresh());
         if (this.state !== state) continue;
-        if (answer?.user.id === user) {
-          this.#accept(answer);
-          return Auth.jwt(answer.access_token);
+        if (response?.user.id === user) {
+          this.#accept(response);
+          return Auth.jwt(response.access_token);
         }
-        this.#keep({ ...state, kind: "ended" });
+        this.#store({ ...state, kind: "ended" });
       }
     };
   }
 
   #changed(): Promise<void> {
     return new Promise((resolve) => {
-      const end = this.onChange(() => {
-        end();
+      const unsubscribe = this.onChange(() => {
+        unsubscribe();
         resolve();
       });
     });
   }
 
-  #accept({ user, access_token, expires_at }: LoginAnswer): void {
-    this.#keep(
+  #accept({ user, access_token, expires_at }: LoginResponse): void {
+    this.#store(
       { kind: "signed_in", user: user.id, role: user.role },
       {
         token: access_token,
@@ -112,12 +120,12 @@ export class BrowserSession {
     );
   }
 
-  #keep(
+  #store(
     state: SessionState,
     access?: { token: string; renewAt: number },
   ): void {
-    this.#kept = { state, ...access };
-    sessionStorage.setItem(KEY, JSON.stringify(this.#kept));
+    this.#stored = { state, ...access };
+    sessionStorage.setItem(KEY, JSON.stringify(this.#stored));
     localStorage.setItem(KEY, JSON.stringify({ state }));
     for (const listener of this.#listeners) listener();
   }

@@ -1,17 +1,18 @@
+// The public client, which combines HTTP queries with the features that use the WebSocket.
 import { type AuthKind, type AuthProvider, TokenSource } from "./auth.js";
 import { Connection } from "./connection.js";
 import { loadCore, refreshAt, statementBounds } from "./core.js";
 import { type KalamError, uncaught } from "./errors.js";
 import { asChanges } from "./follow.js";
-import { Group } from "./group.js";
+import { ConsumerGroup } from "./group.js";
 import type { SocketConstructor } from "./host.js";
 import { Http, httpAddress } from "./http.js";
 import type { LiveQuery } from "./live.js";
 import type { Platform } from "./platform.js";
 import { Presence } from "./presence.js";
-import { Queries, type Route } from "./queries.js";
+import { Queries, type QueryContext } from "./queries.js";
 import { newRequestId } from "./request-id.js";
-import { named, qualified } from "./statements.js";
+import { checkTableName, qualified } from "./statements.js";
 import { Subscriptions } from "./subscriptions.js";
 import type { ConsumeOptions, TopicHandler } from "./topic.js";
 import type {
@@ -27,10 +28,10 @@ import type {
   SubscriptionInfo,
 } from "./types.js";
 import type { ValueOptions } from "./values.js";
-import { Worker } from "./worker.js";
+import { Consumer } from "./worker.js";
 
 /**
- * Settings of a client.
+ * Options for {@link createClient}.
  *
  * @example
  * ```ts
@@ -43,27 +44,34 @@ import { Worker } from "./worker.js";
  * ```
  */
 export interface ClientOptions {
-  /** Address of the server, `http://host:8080`; several are tried in turn. */
+  /** The server's URL, such as `http://host:8080`. If you pass several, the client tries them in turn. */
   url: string | string[];
+  /** The credentials, or a function that returns them. Defaults to `Auth.none()`. */
   auth?: AuthKind | AuthProvider;
-  /** The older form of `Auth.basic`. */
+  /** The user name for `Auth.basic`, in the older form of the options. Ignored if `auth` is set. */
   username?: string;
+  /** The password for `username`. */
   password?: string;
-  /** Namespace of names without one. */
+  /** The namespace for unqualified table names, in queries and live queries. */
   namespace?: string;
-  /** TIMESTAMP and DATETIME as `Date`, as the number of microseconds since 1970, or as ISO 8601 text (`date`). */
+  /**
+   * The representation of TIMESTAMP and DATETIME values: a `Date` (`"date"`, the default), microseconds since the Unix
+   * epoch (`"number"`) or an ISO 8601 string (`"string"`).
+   */
   timestamps?: ValueOptions["timestamps"];
-  /** BIGINT as `bigint`, or as text, which `JSON.stringify` takes (`bigint`). */
+  /** The representation of BIGINT values. Defaults to `"bigint"`. Use `"string"` if rows go to `JSON.stringify`. */
   bigint?: "bigint" | "string";
+  /** The backoff and the attempt limit for reconnection. */
   reconnect?: ReconnectOptions;
-  /** Instead of the platform's own. */
+  /** A replacement for the global `fetch`. */
   fetch?: typeof fetch;
-  /** Instead of the platform's own. */
+  /** A replacement for the global `WebSocket`. */
   WebSocket?: SocketConstructor;
 }
 
 /**
- * A client of one server: queries over HTTP, everything live over one socket. Made by `createClient`.
+ * A KalamDB client, created by {@link createClient}. Queries use HTTP. Live queries, subscriptions, presence and topic
+ * consumers share one WebSocket.
  *
  * @example
  * ```ts
@@ -73,9 +81,9 @@ export interface ClientOptions {
  * ```
  */
 export class KalamClient extends Queries {
-  /** Namespace of names without one, as it stands in the options. */
+  /** The `namespace` option that the client was created with. */
   readonly namespace: string | undefined;
-  readonly #route: Route;
+  readonly #context: QueryContext;
   readonly #subscriptions: Subscriptions;
   readonly #connection: Connection;
 
@@ -90,9 +98,9 @@ export class KalamClient extends Queries {
     const http = new Http(urls, options.fetch ?? globalThis.fetch);
     const tokens = new TokenSource(http, authOf(options), refreshAt);
     const onSuccess = () => this.#connection.recover();
-    const route = { platform, http, tokens, values, namespace, onSuccess };
-    super(route);
-    this.#route = route;
+    const context = { platform, http, tokens, values, namespace, onSuccess };
+    super(context);
+    this.#context = context;
     this.namespace = namespace;
     this.#connection = new Connection({
       urls,
@@ -100,11 +108,12 @@ export class KalamClient extends Queries {
       platform,
       tokens,
       socket: options.WebSocket,
-      onSubscription: (event, json) => this.#subscriptions.take(event, json),
-      onNoToken: (error) => this.#subscriptions.failLoading(error),
+      onSubscription: (event, json) =>
+        this.#subscriptions.handleEvent(event, json),
+      onTokenError: (error) => this.#subscriptions.failLoading(error),
       onFailed: (error) => this.#subscriptions.setFailure(error),
       onStopped: (error) => this.#subscriptions.setStopped(error),
-      onLost: (error) => this.#subscriptions.lose(error),
+      onLost: (error) => this.#subscriptions.failAll(error),
       isNeeded: () => this.#subscriptions.size > 0,
     });
     this.onConnect(() => this.#subscriptions.setFailure(undefined));
@@ -118,26 +127,28 @@ export class KalamClient extends Queries {
   }
 
   /**
-   * Opens the socket. Not needed: what is live opens it. Rejects when every server was tried in vain, while the client
-   * goes on trying; an aborted `signal` ends the waiting alone.
+   * Opens the WebSocket. This is optional, because live queries and subscriptions open it on demand.
+   *
+   * The promise rejects once every URL has failed, but the client keeps reconnecting. Aborting `signal` only stops the
+   * wait.
    */
   async connect(options: { signal?: AbortSignal } = {}): Promise<void> {
     return this.#connection.connect(options.signal);
   }
 
-  /** Closes the socket and stays away until `connect`. Subscriptions are kept, and go on after that. */
+  /** Closes the WebSocket until the next `connect()`. Subscriptions are kept and resume after that call. */
   async disconnect(): Promise<void> {
     this.#connection.disconnect();
   }
 
-  /** Whether the socket is open and signed in. */
+  /** Returns whether the WebSocket is open and authenticated. */
   isConnected(): boolean {
     return this.#connection.isConnected;
   }
 
-  /** Where each statement of a text begins and ends, as the server will split it. Nothing is sent. */
+  /** Returns the start and end offset of each statement in `sql`, as the server would split it. Sends no request. */
   async splitStatements(sql: string): Promise<{ from: number; to: number }[]> {
-    await loadCore(this.#route.platform.loadModule);
+    await loadCore(this.#context.platform.loadModule);
     const bounds = [...statementBounds(sql)];
     return bounds.flatMap((from, at) =>
       at % 2 ? [] : { from, to: bounds[at + 1] as number },
@@ -145,7 +156,8 @@ export class KalamClient extends Queries {
   }
 
   /**
-   * Statements on the rows of another user, with that user's rights: for the role `service` and above. Sends nothing itself.
+   * Returns query methods that impersonate `user`: statements work on that user's rows, with that user's permissions.
+   * Requires the role `service` or higher. This call itself sends no request.
    *
    * @example
    * ```ts
@@ -154,10 +166,10 @@ export class KalamClient extends Queries {
    */
   as(user: string): Queries {
     const name = user.replaceAll("'", "''");
-    return new Queries(this.#route, `EXECUTE AS USER '${name}'`);
+    return new Queries(this.#context, `EXECUTE AS USER '${name}'`);
   }
 
-  /** Runs one statement on the rows of another user, for those who may. */
+  /** Runs one statement on behalf of `user`. Unlike `as(user).query`, it always sends a request id. */
   async executeAs(
     user: string,
     sql: string,
@@ -169,9 +181,12 @@ export class KalamClient extends Queries {
   }
 
   /**
-   * Calls a handler for each message of a topic: at least once, in order per user, several users at a time, across lost
-   * connections. For the role `service` and above. Resolves when `signal` has stopped it, and rejects with an error that does not
-   * pass, such as `NOT_FOUND` or `PERMISSION_DENIED`; no handler runs any more then.
+   * Consumes a topic and calls `handler` for each message. Delivery is at least once and in order per user. Messages of
+   * different users are handled concurrently, and the consumer resumes after a lost connection. Requires the role
+   * `service` or higher.
+   *
+   * The promise resolves after `options.signal` is aborted. It rejects on errors that cannot be retried, such as
+   * `NOT_FOUND` or `PERMISSION_DENIED`. In both cases, all handlers have finished by then.
    *
    * @example
    * ```ts
@@ -186,17 +201,20 @@ export class KalamClient extends Queries {
     handler: TopicHandler<T>,
   ): Promise<void> {
     const connection = this.#connection;
-    const name = qualified(named(topic), this.namespace);
-    const group = new Group(
+    const name = qualified(checkTableName(topic), this.namespace);
+    const group = new ConsumerGroup(
       connection,
-      this.#route.values,
+      this.#context.values,
       name,
       options.group,
     );
-    return new Worker(connection, group, options, handler).run();
+    return new Consumer(connection, group, options, handler).run();
   }
 
-  /** Tells which rows of a query come, change and go, without keeping them. Returns a function that ends it. */
+  /**
+   * Reports the rows that enter, change in or leave a query's result, without keeping them in memory. Resolves to a
+   * function that unsubscribes.
+   */
   async follow<T = Row>(
     sql: string,
     listener: (changes: RowChanges<T>) => void,
@@ -209,17 +227,20 @@ export class KalamClient extends Queries {
     );
   }
 
-  /** Keeps a row in a STREAM table with `ON_DISCONNECT='DELETE'` while the client is connected. */
+  /**
+   * Keeps a row in a table for as long as the client is connected. The table must be a STREAM table with
+   * `ON_DISCONNECT='DELETE'`.
+   */
   presence(table: string, row: object, options: EndOptions = {}): Presence {
     return new Presence(
-      qualified(named(table), this.namespace),
+      qualified(checkTableName(table), this.namespace),
       row,
       { connection: this.#connection, subscriptions: this.#subscriptions },
       options.onError ?? uncaught,
     );
   }
 
-  /** Follows a table. Returns a function that ends it. */
+  /** Subscribes to the protocol events of a whole table. Resolves to a function that unsubscribes. */
   async subscribe<T = Row>(
     table: string,
     callback: (event: SubscriptionEvent<T>) => void,
@@ -229,7 +250,7 @@ export class KalamClient extends Queries {
     return this.subscribeWithSql(`SELECT * FROM ${name}`, callback, options);
   }
 
-  /** Follows a query, event by event. Returns a function that ends it. */
+  /** Subscribes to the protocol events of a query. Resolves to a function that unsubscribes. */
   async subscribeWithSql<T = Row>(
     sql: string,
     callback: (event: SubscriptionEvent<T>) => void,
@@ -240,7 +261,7 @@ export class KalamClient extends Queries {
   }
 
   /**
-   * Follows a query, as the rows that it has.
+   * Starts a live query, which keeps the result of `sql` up to date until it is closed.
    *
    * @example
    * ```ts
@@ -256,76 +277,84 @@ export class KalamClient extends Queries {
     return this.#subscriptions.live<T>(sql, params, options);
   }
 
-  /** How many subscriptions and live queries there are. */
+  /** Returns the number of active subscriptions and live queries. */
   getSubscriptionCount(): number {
     return this.#subscriptions.size;
   }
 
-  /** Subscriptions and live queries, the oldest first. */
+  /** Returns the active subscriptions and live queries, oldest first. */
   getSubscriptions(): SubscriptionInfo[] {
     return this.#subscriptions.list();
   }
 
-  /** Whether there is a subscription of that table, or of a query that names it. */
+  /** Returns whether any active subscription or live query selects from `table`. */
   isSubscribedTo(table: string): boolean {
-    return this.#subscriptions.names(qualified(table, this.namespace));
+    return this.#subscriptions.selectsFrom(qualified(table, this.namespace));
   }
 
-  /** Where another subscription to the same query can go on (`from`): everything up to there was received. */
+  /**
+   * Returns the sequence number up to which a subscription has received all changes. Pass it as `from` to resume the
+   * same query in another subscription.
+   */
   getLastSeqId(id: string): number | undefined {
     return this.#subscriptions.list().find((one) => one.id === id)?.lastSeqId;
   }
 
-  /** Ends one, by its id among `getSubscriptions`. */
+  /** Closes a subscription or live query. `id` comes from {@link getSubscriptions}. */
   unsubscribe(id: string): void {
     this.#subscriptions.end(id);
   }
 
-  /** Ends all of them. */
+  /** Closes all subscriptions and live queries. */
   unsubscribeAll(): void {
     for (const { id } of this.#subscriptions.list())
       this.#subscriptions.end(id);
   }
 
   /**
-   * Whether a lost connection is sought again (yes). If not, live queries fail when it is lost, or no server answers;
-   * they and subscriptions go on after `connect`.
+   * RowWriteQueue automatic reconnection on (the default) or off.
+   *
+   * While it is off, live queries fail when the connection is lost or no server responds. Live queries and
+   * subscriptions resume after the next `connect()`.
    */
   setAutoReconnect(on: boolean): void {
     this.#connection.isAutoReconnect = on;
   }
 
-  /** Bounds of the delays between tries, in ms. Takes effect with the next failure. */
+  /** Sets the upper bounds of the first and of all reconnect delays, in milliseconds. Applies from the next failure. */
   setReconnectDelay(firstMs: number, maxMs?: number): void {
     this.#connection.setDelay(firstMs, maxMs);
   }
 
-  /** Failed tries in a row before the client gives up, at first and after a lost connection; 0: without end. */
+  /**
+   * Sets the number of consecutive failed attempts after which the client gives up, both for the first connection and
+   * when reconnecting. 0 means unlimited.
+   */
   setMaxReconnectAttempts(attempts: number): void {
     this.#connection.setAttemptsMax(attempts);
   }
 
-  /** Tries since the connection was last open. */
+  /** Returns the number of connection attempts since the WebSocket was last open. */
   getReconnectAttempts(): number {
     return this.#connection.attempts;
   }
 
-  /** Whether a lost connection is being sought. */
+  /** Returns whether the client is trying to reconnect. */
   isReconnecting(): boolean {
     return this.#connection.attempts > 0 && !this.#connection.isConnected;
   }
 
-  /** Calls a function whenever the socket is open and signed in. Returns one that ends it. */
+  /** Calls `listener` each time the WebSocket is open and authenticated. Returns a function that removes it. */
   onConnect(listener: () => void): () => void {
     return listen(this.#connection.onConnect, listener);
   }
 
-  /** Calls a function, with the reason, whenever the socket is lost. Returns one that ends it. */
+  /** Calls `listener` with the reason each time the connection is lost. Returns a function that removes it. */
   onDisconnect(listener: (message: string) => void): () => void {
     return listen(this.#connection.onDisconnect, listener);
   }
 
-  /** Calls a function with what went wrong outside of any call. Returns one that ends it. */
+  /** Calls `listener` with errors that do not belong to a specific call. Returns a function that removes it. */
   onError(listener: (error: KalamError) => void): () => void {
     return listen(this.#connection.onError, listener);
   }

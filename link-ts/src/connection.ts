@@ -1,10 +1,11 @@
+// Manages the lifetime of a client's WebSocket: connecting, reconnecting and releasing the core.
 import type { TokenReason, TokenSource } from "./auth.js";
-import { type CoreEvent, loadCore, type SocketAnswer } from "./core.js";
+import { type CoreEvent, loadCore, type SocketResponse } from "./core.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
 import {
   DELAY_FIRST_MS,
   DELAY_MAX_MS,
-  ENDLESS,
+  UNLIMITED_ATTEMPTS,
   Host,
   type SocketConstructor,
   TIMEOUT_MAX_MS,
@@ -16,44 +17,46 @@ import type { Statement } from "./statements.js";
 import type { ReconnectOptions } from "./types.js";
 import { toParams } from "./values.js";
 
-/** What a connection needs of its client. */
+/** The settings and callbacks that a client passes to its connection. */
 export interface ConnectionOptions {
   urls: string[];
   reconnect: ReconnectOptions;
   platform: Platform;
   tokens: TokenSource;
   socket: SocketConstructor | undefined;
-  /** What the core says of subscriptions. */
+  /** Called with each subscription event from the core. */
   onSubscription: (
     event: Extract<CoreEvent, { id: string }>,
     json: string,
   ) => void;
-  /** Nothing more will come, until `connect`, a new subscription or `recover`. */
+  /** Called when the connection has failed. It stays down until `connect`, a new subscription or `recover`. */
   onFailed: (error: KalamError) => void;
-  /** Nothing comes before the application connects, which it wants to do itself. */
+  /** Called when the connection is lost while automatic reconnection is off. */
   onStopped: (error: KalamError) => void;
-  /** The function given as `auth` has thrown. It is asked again with the next try. */
-  onNoToken: (error: KalamError) => void;
-  /** The core broke down or could not start: what it was told is lost. */
+  /** Called when the `auth` function throws. The next attempt calls that function again. */
+  onTokenError: (error: KalamError) => void;
+  /** Called when the core has crashed or could not start, which loses all of its subscriptions. */
   onLost: (error: KalamError) => void;
-  /** Whether there is anything that the core should keep. */
+  /** Returns whether any subscription still needs the core. */
   isNeeded: () => boolean;
 }
 
-/** A live query often follows one that was closed: a socket without any stays so long. */
+/** The time for which an unused socket stays open, because a new live query often follows a closed one. */
 const IDLE_MS = 500;
 
 const CREDENTIAL_CODES = ["INVALID_CREDENTIALS", "MISSING_AUTHORIZATION"];
 
-/** Somebody who waits for the connection. */
+/** A pending `connect()` call. */
 interface Waiter {
   resolve: () => void;
   reject: (error: unknown) => void;
-  /** Once there were so many tries, every server was tried. */
+  /** The attempt count at which every URL has been tried. */
   attemptsMax: number;
 }
 
-/** The socket of a client across reconnects: opens the core when it is first needed, and tells how it stands. */
+/**
+ * A client's WebSocket connection across reconnects. It loads the core on first use and tracks the connection state.
+ */
 export class Connection {
   readonly #options: ConnectionOptions;
   readonly onConnect = new Set<() => void>();
@@ -62,33 +65,33 @@ export class Connection {
   #reconnect: ReconnectOptions;
   #host: Host | undefined;
   #starting: Promise<Host> | undefined;
-  /** Ends what listens to the browser, while the connection is wanted. */
+  /** Removes the browser's network listeners. Set while the client wants to be connected. */
   #unwatch: (() => void) | undefined;
-  /** What the server saw last. */
+  /** The token most recently sent to the server. */
   #token: string | undefined;
-  /** Why there was no token, of which the core knows only the text. */
-  #noToken: KalamError | undefined;
+  /** The error from the last token request. The core keeps only its message. */
+  #tokenError: KalamError | undefined;
   #waiters: Waiter[] = [];
-  /** The application closed it, and has not opened it since. */
-  #isAway = false;
-  /** The application opened it, so it stays without subscriptions too. */
-  #isKept = false;
+  /** Whether the application has called `disconnect()` and has not called `connect()` since. */
+  #isClosedByApp = false;
+  /** Whether the application has called `connect()`, which keeps the socket open even without subscriptions. */
+  #isOpenedByApp = false;
   #idle: ReturnType<typeof setTimeout> | undefined;
-  /** How often in a row the connection has failed because of its credentials. */
+  /** The number of consecutive connection failures caused by rejected credentials. */
   #rejections = 0;
   #recovery: ReturnType<typeof setTimeout> | undefined;
-  /** Who waits for the answer to a statement, by its number. */
-  readonly #askers = new Map<
+  /** The callbacks of in-flight statements, by request number. */
+  readonly #pendingRequests = new Map<
     number,
     (answer: Extract<CoreEvent, { type: "answer" }>) => void
   >();
-  #asked = 0;
+  #requestNumber = 0;
   readonly #holders = new Set<(failure?: KalamError) => void>();
-  /** How often it was opened: tells one connection from the next. */
+  /** The number of times that the socket has opened. It identifies the current connection. */
   opened = 0;
   isConnected = false;
   isAutoReconnect = true;
-  /** Tries since the connection was last open. */
+  /** The number of attempts since the connection was last open. */
   attempts = 0;
 
   constructor(options: ConnectionOptions) {
@@ -102,8 +105,8 @@ export class Connection {
 
   async connect(signal: AbortSignal | undefined): Promise<void> {
     signal?.throwIfAborted();
-    this.#isAway = false;
-    this.#isKept = true;
+    this.#isClosedByApp = false;
+    this.#isOpenedByApp = true;
     if (this.#host?.isReady) return;
     const opened = new Promise<void>((resolve, reject) => {
       const attemptsMax = this.attempts + this.#options.urls.length;
@@ -114,12 +117,15 @@ export class Connection {
   }
 
   disconnect(): void {
-    this.#isAway = true;
+    this.#isClosedByApp = true;
     this.#stop(disconnected());
     this.release();
   }
 
-  /** Keeps it open until the function that it returns is called. `changed` hears when it comes or goes, and why it is given up. */
+  /**
+   * Keeps the connection open until the returned function is called. `changed` is called on every connect and
+   * disconnect, and with the error when the client gives up.
+   */
   hold(changed: (failure?: KalamError) => void): () => void {
     this.#holders.add(changed);
     this.withHost(() => {});
@@ -133,32 +139,37 @@ export class Connection {
     return this.#holders.size > 0 || this.#options.isNeeded();
   }
 
-  /** Frees the core if nothing needs it. It and its host hold each other, so that no garbage collector would. */
+  /** Frees the core if it is unused. The core and its host reference each other, so garbage collection cannot. */
   release(): void {
     clearTimeout(this.#idle);
     if (!this.#host || this.#isNeeded) return;
-    if (this.#isAway) this.#free();
-    else if (this.#options.platform.endsWhenIdle && !this.#isKept)
+    if (this.#isClosedByApp) this.#free();
+    else if (this.#options.platform.closesIdleSocket && !this.#isOpenedByApp)
       this.#idle = setTimeout(() => {
-        if (this.#isKept) return;
-        // Nothing is lost, so no listener hears of it.
+        if (this.#isOpenedByApp) return;
+        // Closing an idle socket is not a lost connection, so listeners are not notified.
         this.isConnected = false;
         this.#stop(disconnected());
         this.#free();
       }, IDLE_MS);
   }
 
-  /** Runs statements over the socket. No answer means that the connection was lost. */
-  query({ sql, params }: Statement): Promise<SocketAnswer | undefined> {
+  /** Runs statements over the WebSocket. Resolves to `undefined` if the connection was lost. */
+  query({ sql, params }: Statement): Promise<SocketResponse | undefined> {
     return new Promise((resolve, reject) => {
-      this.#asked += 1;
-      this.#askers.set(this.#asked, ({ envelope, refusal }) => {
-        if (refusal)
-          reject(new KalamError({ code: "INVALID_INPUT", message: refusal }));
-        else if (envelope?.error) reject(toError(envelope.error));
-        else resolve(envelope);
-      });
-      this.#host?.run((link) => link.query(this.#asked, sql, toParams(params)));
+      this.#requestNumber += 1;
+      this.#pendingRequests.set(
+        this.#requestNumber,
+        ({ envelope, refusal }) => {
+          if (refusal)
+            reject(new KalamError({ code: "INVALID_INPUT", message: refusal }));
+          else if (envelope?.error) reject(toError(envelope.error));
+          else resolve(envelope);
+        },
+      );
+      this.#host?.run((link) =>
+        link.query(this.#requestNumber, sql, toParams(params)),
+      );
     });
   }
 
@@ -168,73 +179,73 @@ export class Connection {
     this.#starting = undefined;
   }
 
-  /** Has the core try at once, if it has no connection. */
+  /** Makes the core connect immediately, unless it is connected. */
   #dial(host: Host): void {
-    if (this.#isAway) return;
+    if (this.#isClosedByApp) return;
     this.#unwatch ??= watchNetwork((hint) =>
       this.#host?.run((link) => link[hint]()),
     );
     host.run((link) => link.connect());
   }
 
-  /** Parts with the server, and seeks none. */
+  /** Closes the socket and stops reconnecting. */
   #stop(error: KalamError): void {
-    this.#ignore();
+    this.#stopWatchingNetwork();
     this.attempts = 0;
     this.#rejections = 0;
     this.#reject(error);
     this.#host?.run((link) => link.disconnect());
   }
 
-  /** Rejects those who wait for the connection: all, or those for whom there were enough tries. */
+  /** Rejects the pending `connect()` calls whose attempt limit `attempts` has reached. By default, rejects all. */
   #reject(error: KalamError, attempts = Number.POSITIVE_INFINITY): void {
-    const isOver = ({ attemptsMax }: Waiter) => attemptsMax <= attempts;
-    const over = this.#waiters.filter(isOver);
-    this.#waiters = this.#waiters.filter((waiter) => !isOver(waiter));
-    for (const { reject } of over) reject(error);
+    const isExhausted = ({ attemptsMax }: Waiter) => attemptsMax <= attempts;
+    const exhausted = this.#waiters.filter(isExhausted);
+    this.#waiters = this.#waiters.filter((waiter) => !isExhausted(waiter));
+    for (const { reject } of exhausted) reject(error);
   }
 
-  #ignore(): void {
+  #stopWatchingNetwork(): void {
     this.#unwatch?.();
     this.#unwatch = undefined;
   }
 
-  /** Bounds of the delays between tries, in ms. */
+  /** Sets the upper bounds of the reconnect delays, in milliseconds. */
   setDelay(firstMs: number, maxMs: number | undefined): void {
     const delayMaxMs = maxMs ?? this.#reconnect.delayMaxMs;
     this.#reconnect = { ...this.#reconnect, delayFirstMs: firstMs };
     if (delayMaxMs !== undefined) this.#reconnect.delayMaxMs = delayMaxMs;
-    this.#apply();
+    this.#applyReconnectOptions();
   }
 
-  /** 0: without end. */
+  /** Sets the attempt limit. 0 means unlimited. */
   setAttemptsMax(attempts: number): void {
     const { attemptsMax: _, ...others } = this.#reconnect;
     this.#reconnect =
       attempts > 0 ? { ...others, attemptsMax: attempts } : others;
-    this.#apply();
+    this.#applyReconnectOptions();
   }
 
-  #apply(): void {
+  #applyReconnectOptions(): void {
     this.#host?.run((link) =>
       link.setReconnect(
         this.#reconnect.delayFirstMs ?? DELAY_FIRST_MS,
         this.#reconnect.delayMaxMs ?? DELAY_MAX_MS,
-        this.#reconnect.attemptsMax ?? ENDLESS,
+        this.#reconnect.attemptsMax ?? UNLIMITED_ATTEMPTS,
       ),
     );
   }
 
-  /** Does something that needs the connection now, or as soon as there is a core. */
+  /** Calls `use` as soon as the core is loaded, then connects if a connection is needed. */
   withHost(use: (host: Host) => void): void {
     const begin = (host: Host) => {
       use(host);
-      // While it is sought, the next try has its time.
+      // During reconnection, leave the next attempt to the backoff timer.
       if (this.attempts === 0 && this.#isNeeded) this.#dial(host);
       this.release();
     };
     if (this.#host) begin(this.#host);
-    // Why there is none was told to all who wait.
+    // A failure to start has already been reported to all waiters.
     else this.#start().then(begin, () => {});
   }
 
@@ -244,7 +255,7 @@ export class Connection {
   }
 
   async #open(): Promise<Host> {
-    // Whoever gives a token may use the client, and must find that it starts.
+    // Yield so that `#starting` is set before the `auth` function runs, because that function may use the client.
     await undefined;
     try {
       this.#options.tokens.begin();
@@ -257,42 +268,42 @@ export class Connection {
         reconnect: this.#reconnect,
         socket,
         early,
-        onEvent: (event, json) => this.#take(event, json),
-        onAsk: (reason) => this.#ask(reason),
-        onBroken: (error) => this.#break(error),
+        onEvent: (event, json) => this.#handleEvent(event, json),
+        getToken: (reason) => this.#getToken(reason),
+        onCrash: (error) => this.#discardCore(error),
       });
       return this.#host;
     } catch (error) {
-      this.#break(toKalamError(error));
+      this.#discardCore(toKalamError(error));
       throw error;
     }
   }
 
-  /** Begins to open the socket that the core is going to ask for. */
+  /** Starts opening the socket that the core will request once it is loaded. */
   async #openSocket() {
     const { platform, socket: given, urls } = this.#options;
     const found = given ?? platform.loadSocket();
-    // No `await` where there is nothing to wait for: the core would be unpacked before the socket is opened.
+    // Avoid an unnecessary `await`, which would let the core be unpacked before the socket starts to open.
     const socket = found instanceof Promise ? await found : found;
     const early =
-      this.#isAway || urls[0] === undefined
+      this.#isClosedByApp || urls[0] === undefined
         ? undefined
         : new Socket(socketAddress(urls[0]), socket);
     return { socket, early };
   }
 
-  async #ask(reason: TokenReason): Promise<string | undefined> {
+  async #getToken(reason: TokenReason): Promise<string | undefined> {
     try {
-      this.#noToken = undefined;
+      this.#tokenError = undefined;
       this.#token = await this.#options.tokens.get(reason, this.#token);
       return this.#token;
     } catch (error) {
-      this.#noToken = toKalamError(error);
-      throw this.#noToken;
+      this.#tokenError = toKalamError(error);
+      throw this.#tokenError;
     }
   }
 
-  #take(event: CoreEvent, json: string): void {
+  #handleEvent(event: CoreEvent, json: string): void {
     switch (event.type) {
       case "connected":
         this.isConnected = true;
@@ -308,11 +319,11 @@ export class Connection {
         return;
       case "failed":
         if (CREDENTIAL_CODES.includes(event.code)) this.#scheduleRecovery();
-        this.#fail(this.#noToken ?? new KalamError(event));
+        this.#fail(this.#tokenError ?? new KalamError(event));
         return;
       case "answer":
-        this.#askers.get(event.number)?.(event);
-        this.#askers.delete(event.number);
+        this.#pendingRequests.get(event.number)?.(event);
+        this.#pendingRequests.delete(event.number);
         return;
       case "refused":
         this.report(new KalamError(event));
@@ -328,7 +339,7 @@ export class Connection {
       this.withHost(() => {});
   }
 
-  /** Calls the `auth` function again after a delay, with the backoff of reconnects. */
+  /** Calls the `auth` function again after a delay, using the reconnect backoff. */
   #scheduleRecovery(): void {
     const {
       delayFirstMs = DELAY_FIRST_MS,
@@ -352,28 +363,34 @@ export class Connection {
     const wasConnected = this.isConnected;
     this.isConnected = false;
     for (const changed of this.#holders) changed();
-    // Without a retry the application ended it, or the core asks for other credentials: `failed` follows, if anything.
-    const isSought = isRetrying && !this.#isAway;
-    const error = isSought ? this.#lost(message, wasConnected) : undefined;
-    // Before anything fails, since a listener may connect again.
+    // No retry means that the application disconnected or that the core wants new credentials. In the second case, a
+    // `failed` event may follow.
+    const willReconnect = isRetrying && !this.#isClosedByApp;
+    const error = willReconnect
+      ? this.#recordFailure(message, wasConnected)
+      : undefined;
+    // Notify listeners before failing anything, because a listener may reconnect.
     if (wasConnected)
       for (const listener of this.onDisconnect)
         guarded(() => listener(message));
-    const isSoughtAgain = this.#unwatch !== undefined;
-    if (error && !isSoughtAgain && !this.#isAway)
+    const isConnectingAgain = this.#unwatch !== undefined;
+    if (error && !isConnectingAgain && !this.#isClosedByApp)
       this.#fail(error, this.#options.onStopped);
   }
 
-  /** Lets what waits for the connection wait for the next try, or says why there is none. */
-  #lost(message: string, wasConnected: boolean): KalamError | undefined {
+  /** Records a failed attempt. Returns the error if no further attempt will be made. */
+  #recordFailure(
+    message: string,
+    wasConnected: boolean,
+  ): KalamError | undefined {
     this.attempts += 1;
     const error =
-      this.#noToken ?? new KalamError({ code: "UNREACHABLE", message });
-    const wasTried = this.attempts >= this.#options.urls.length;
-    if (this.isAutoReconnect || !(wasConnected || wasTried)) {
+      this.#tokenError ?? new KalamError({ code: "UNREACHABLE", message });
+    const triedAllUrls = this.attempts >= this.#options.urls.length;
+    if (this.isAutoReconnect || !(wasConnected || triedAllUrls)) {
       this.#reject(error, this.attempts);
       if (error.code === "MISSING_AUTHORIZATION") {
-        this.#options.onNoToken(error);
+        this.#options.onTokenError(error);
         this.report(error);
       }
       return undefined;
@@ -382,20 +399,20 @@ export class Connection {
     return error;
   }
 
-  /** Nothing more will come, until `connect`, a new subscription or `recover`. */
-  #fail(error: KalamError, tell = this.#options.onFailed): void {
+  /** Reports a failure. The connection stays down until `connect`, a new subscription or `recover`. */
+  #fail(error: KalamError, notify = this.#options.onFailed): void {
     this.isConnected = false;
     this.attempts = 0;
     this.#reject(error);
-    tell(error);
-    if (tell !== this.#options.onStopped)
+    notify(error);
+    if (notify !== this.#options.onStopped)
       for (const changed of this.#holders) changed(error);
     this.report(error);
   }
 
-  /** There is no core. The next call begins with another. */
-  #break(error: KalamError): void {
-    this.#ignore();
+  /** Discards a core that has crashed or could not start. The next call creates a new one. */
+  #discardCore(error: KalamError): void {
+    this.#stopWatchingNetwork();
     this.#host = undefined;
     this.#starting = undefined;
     this.#fail(error, this.#options.onLost);
@@ -406,7 +423,7 @@ export class Connection {
   }
 }
 
-/** A guess of what the core says, which is not loaded yet: a socket at another address is not used. */
+/** Predicts the WebSocket URL before the core is loaded. If the core requests another URL, the socket is discarded. */
 function socketAddress(url: string): string {
   return `${url.replace(/^http/, "ws")}/v1/ws`;
 }

@@ -1,4 +1,4 @@
-// The core as it comes out of Rust: loading it once, and the events that it tells.
+// Loads the core (the Rust protocol state machine, compiled to WebAssembly) and declares the events that it emits.
 import {
   enclosable,
   initSync,
@@ -24,12 +24,12 @@ export {
   withNamespace,
 };
 
-/** How a platform gets the module. */
+/** A platform's way to obtain the WebAssembly module. */
 export type LoadModule = () => Promise<WebAssembly.Module>;
 
 let loading: Promise<void> | undefined;
 
-/** Makes {@link Link} usable. All clients of a program share one module. */
+/** Initializes the core, which {@link Link} requires. All clients in a process share one instance. */
 export function loadCore(load: LoadModule): Promise<void> {
   loading ??= load()
     .then((module) => {
@@ -39,7 +39,7 @@ export function loadCore(load: LoadModule): Promise<void> {
       loading = undefined;
       throw new KalamError({
         code: "UNSUPPORTED",
-        message: `WebAssembly does not run here: ${String(cause)}`,
+        message: `cannot load WebAssembly: ${String(cause)}`,
         hint: "a Content-Security-Policy must have 'wasm-unsafe-eval' in `script-src`",
         cause,
       });
@@ -47,32 +47,34 @@ export function loadCore(load: LoadModule): Promise<void> {
   return loading;
 }
 
-/** An edit of an array of rows: remove, insert before, replace. */
+/** An edit to an array of rows: 0 removes the row at the index, 1 inserts before it, and 2 replaces it. */
 export type Edit = [0, number] | [1, number, Row] | [2, number, Row];
 
-/** What the core tells; written by `link-wasm/src/events.rs`. */
+/** An event from the core, serialized by `link-wasm/src/events.rs`. */
 export type CoreEvent =
   | { type: "connected"; user: string; role: string }
   | { type: "disconnected"; message: string; retry_at?: number }
   | { type: "failed"; code: string; message: string }
   | { type: "refused"; code: string; message: string }
-  /** To a statement over the socket; empty if the connection was lost. */
+  /** The response to a statement sent over the WebSocket. It is empty if the connection was lost. */
   | {
       type: "answer";
       number: number;
-      envelope?: SocketAnswer;
+      envelope?: SocketResponse;
       refusal?: string;
     }
   | SubscriptionCoreEvent;
 
-export type SocketAnswer = Omit<Envelope, "text">;
+/** The response to a statement sent over the WebSocket. */
+export type SocketResponse = Omit<Envelope, "text">;
 
+/** A core event that belongs to the subscription `id`. */
 export type SubscriptionCoreEvent = { id: string } & (
   | {
       type: "subscription_ack";
       resumed: boolean;
       schema: Field[];
-      /** Columns of the key and of ORDER BY that were not selected: they are in every row too. */
+      /** Primary key and ORDER BY columns that the query did not select. Every row includes them too. */
       others: Column[];
       total_rows: number;
       limit?: number;

@@ -1,7 +1,8 @@
+// The error class, and helpers for cancellation and for calling listeners.
 import type { StatementResult } from "./types.js";
 
 /**
- * Why something failed: the server's code, or one of the client's own.
+ * The constructor argument of {@link KalamError}.
  *
  * @example
  * ```ts
@@ -19,7 +20,7 @@ export interface KalamErrorInit {
   cause?: unknown;
 }
 
-/** Codes after which the same request may work. */
+/** Error codes for which a retry of the same request may succeed. */
 const RETRYABLE = new Set([
   "CONFLICT",
   "RATE_LIMIT_EXCEEDED",
@@ -32,7 +33,7 @@ const RETRYABLE = new Set([
 ]);
 
 /**
- * What every call of this package throws, but for `AbortError` where a signal was aborted.
+ * The error that this package throws. The exception is an aborted call, which rejects with the signal's reason.
  *
  * @example
  * ```ts
@@ -46,17 +47,20 @@ const RETRYABLE = new Set([
  * ```
  */
 export class KalamError extends Error {
-  /** The server's code (`TABLE_NOT_FOUND`, …), or `UNREACHABLE`, `DISCONNECTED`, `UNSUPPORTED`, `PROTOCOL`. */
+  /**
+   * A server error code such as `TABLE_NOT_FOUND`, or a client code: `UNREACHABLE`, `DISCONNECTED`, `UNSUPPORTED` or
+   * `PROTOCOL`.
+   */
   readonly code: string;
-  /** Whether the same request may work later. */
+  /** Whether a retry of the same request may succeed. */
   readonly retryable: boolean;
-  /** What to do about it. */
+  /** A suggestion for fixing the error. */
   readonly hint: string | undefined;
-  /** What is known beyond the message. */
+  /** Additional information about the error. */
   readonly details: string | undefined;
-  /** Of the HTTP answer, if there was one. */
+  /** The HTTP status code, if there was an HTTP response. */
   readonly status: number | undefined;
-  /** Of the statements that succeeded before the one that failed. */
+  /** The results of the statements that succeeded before the failing one. */
   readonly results: StatementResult[];
 
   constructor(init: KalamErrorInit) {
@@ -73,7 +77,7 @@ export class KalamError extends Error {
   }
 }
 
-/** What a promise gives, unless the signal is aborted first: what others wait for too goes on without this call. */
+/** Waits for `promise`, or rejects when `signal` is aborted. The work continues, because other callers may share it. */
 export function unlessAborted<T>(
   promise: Promise<T>,
   signal: AbortSignal | undefined,
@@ -88,7 +92,7 @@ export function unlessAborted<T>(
   });
 }
 
-/** Calls a listener. One that throws must not stop the others: its error goes where uncaught errors go. */
+/** Calls a listener. If it throws, the error is rethrown in a microtask so that the other listeners still run. */
 export function guarded(listener: () => void): void {
   try {
     listener();
@@ -99,7 +103,7 @@ export function guarded(listener: () => void): void {
   }
 }
 
-/** What becomes of an error for which the application has given no listener. */
+/** Throws `error`. This is the default when the application passes no `onError`. */
 export function uncaught(error: KalamError): void {
   throw error;
 }

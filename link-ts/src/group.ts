@@ -1,9 +1,9 @@
-// The statements of a worker, over the socket: the server tells workers apart by their sockets.
+// Sends a consumer's statements. They use the WebSocket, because the server identifies a consumer by its connection.
 import type { Connection } from "./connection.js";
 import { KalamError } from "./errors.js";
 import { quoted } from "./statements.js";
 import {
-  type Consumed,
+  type ConsumeRow,
   type Message,
   type TopicEvent,
   toMessage,
@@ -11,22 +11,25 @@ import {
 import type { StatementResult } from "./types.js";
 import { RowReader, type ValueOptions } from "./values.js";
 
-/** How long a CONSUME waits. One that nobody wants any more stays with the server for so long. */
+/** The long-poll timeout of CONSUME. An abandoned CONSUME stays on the server for this long. */
 const WAIT_SECONDS = 20;
-/** Before a statement is sent again that the server was too busy for. */
+/** The delay before retrying a statement that failed with a retryable error. */
 const PAUSE_MS = 250;
 
-/** Where a message is. */
-export type Place = Pick<TopicEvent, "partition" | "offset" | "incarnation">;
+/** The position of a message in its topic. */
+export type MessagePosition = Pick<
+  TopicEvent,
+  "partition" | "offset" | "incarnation"
+>;
 
-/** A group of a topic, as one client reaches it. */
-export class Group {
+/** One client's handle to a consumer group. */
+export class ConsumerGroup {
   readonly #connection: Connection;
   readonly #values: ValueOptions;
   readonly #topic: string;
   readonly #name: string;
 
-  /** `topic` becomes part of statements. */
+  /** Creates the handle. `topic` is interpolated into SQL, so the caller must validate it. */
   constructor(
     connection: Connection,
     values: ValueOptions,
@@ -39,76 +42,99 @@ export class Group {
     this.#name = name;
   }
 
-  /** The next messages, of different users. None if none came for a while, or the connection was lost. */
-  async take<T>(from: string, limit: number): Promise<Message<T>[]> {
+  /** Fetches at most one message per user. Returns none if the poll times out or the connection is lost. */
+  async poll<T>(from: string, limit: number): Promise<Message<T>[]> {
     const { opened } = this.#connection;
-    const taken = await this.#tell(
+    const batch = await this.#sendForGroup(
       "CONSUME FROM",
       `FROM ${from} LIMIT ${limit} ONE PER USER WAIT ${WAIT_SECONDS}`,
     );
-    const cells = new RowReader(taken?.schema ?? [], {
+    const cells = new RowReader(batch?.schema ?? [], {
       timestamps: "number",
       bigint: "string",
     });
     const readers = new Map<string, RowReader>();
     const messages: Message<T>[] = [];
-    for (const row of taken?.rows ?? []) {
-      const consumed = cells.object<Consumed>(row);
+    for (const row of batch?.rows ?? []) {
+      const consumed = cells.object<ConsumeRow>(row);
       const table = consumed.table_id;
       const reader = readers.get(table) ?? (await this.#reader(table));
       readers.set(table, reader);
       messages.push(toMessage(consumed, reader));
     }
-    return this.#isStill(opened) ? messages : [];
+    return this.#isSameConnection(opened) ? messages : [];
   }
 
-  /** All `places` have the partition and incarnation of `first`. False if the connection was lost. */
-  async acknowledge(first: Place, places: Place[]): Promise<boolean> {
-    const offsets = places.map(({ offset }) => offset);
-    return !!(await this.#report("ACK", first, offsets));
+  /**
+   * Acknowledges messages that all have the partition and incarnation of `first`. Returns false if the connection was
+   * lost.
+   */
+  async acknowledge(
+    first: MessagePosition,
+    positions: MessagePosition[],
+  ): Promise<boolean> {
+    const offsets = positions.map(({ offset }) => offset);
+    return !!(await this.#sendForOffsets("ACK", first, offsets));
   }
 
-  /** Without an answer it comes again all the same. */
-  async giveBack(place: Place, seconds: number): Promise<void> {
-    await this.#report("NACK", place, [place.offset], ` DELAY ${seconds}`);
+  /** Nacks a message, which is redelivered after `seconds`. It is also redelivered if the NACK is lost. */
+  async nack(position: MessagePosition, seconds: number): Promise<void> {
+    await this.#sendForOffsets(
+      "NACK",
+      position,
+      [position.offset],
+      ` DELAY ${seconds}`,
+    );
   }
 
-  /** False if this worker has it no more. */
-  async keep(place: Place): Promise<boolean> {
-    return !!(await this.#report("KEEP", place, [place.offset]))?.row_count;
+  /** Extends the lease of a message. Returns false if this consumer no longer holds the lease. */
+  async extendLease(position: MessagePosition): Promise<boolean> {
+    return !!(await this.#sendForOffsets("KEEP", position, [position.offset]))
+      ?.row_count;
   }
 
-  /** A payload has cells without their types. Those are asked for with each answer, so that they are never older than a message. */
+  /**
+   * Fetches the table's column types, which payloads do not carry. They are fetched for every batch so that they are
+   * never older than a message.
+   */
   async #reader(table: string): Promise<RowReader> {
     const name = table.split(".").map(quoted).join(".");
     const empty = await this.#send(`SELECT * FROM ${name} LIMIT 0`, []).catch(
       (error: KalamError) => {
-        // Messages outlast their table.
+        // A message can outlive its table.
         if (!/^(TABLE|NAMESPACE)_NOT_FOUND/.test(error.code)) throw error;
       },
     );
     return new RowReader(empty?.schema ?? [], this.#values);
   }
 
-  #report(verb: string, place: Place, offsets: number[], rest = "") {
-    const { partition, incarnation } = place;
-    return this.#tell(
+  #sendForOffsets(
+    verb: string,
+    position: MessagePosition,
+    offsets: number[],
+    rest = "",
+  ) {
+    const { partition, incarnation } = position;
+    return this.#sendForGroup(
       verb,
       `PARTITION ${partition}${incarnation ? ` INCARNATION ${incarnation}` : ""} OFFSETS (${offsets})${rest}`,
     );
   }
 
-  #tell(verb: string, rest: string) {
+  #sendForGroup(verb: string, rest: string) {
     return this.#send(`${verb} ${this.#topic} GROUP $1 ${rest}`, [this.#name]);
   }
 
-  /** Tries for as long as the connection lasts: on the next one this is another worker. */
+  /**
+   * Sends a statement and retries it while the connection lasts. After a reconnect, the server sees a different
+   * consumer.
+   */
   async #send(
     sql: string,
     params: unknown[],
   ): Promise<StatementResult | undefined> {
     const { opened } = this.#connection;
-    while (this.#isStill(opened)) {
+    while (this.#isSameConnection(opened)) {
       try {
         return (await this.#connection.query({ sql, params }))?.results[0];
       } catch (error) {
@@ -119,7 +145,7 @@ export class Group {
     return undefined;
   }
 
-  #isStill(opened: number): boolean {
+  #isSameConnection(opened: number): boolean {
     return this.#connection.isConnected && this.#connection.opened === opened;
   }
 }

@@ -1,3 +1,4 @@
+// Provides the core with I/O. The core makes all protocol decisions but has no sockets or clock of its own.
 import type { TokenReason } from "./auth.js";
 import type { CoreEvent } from "./core.js";
 import { Link, websocketUrl } from "./core.js";
@@ -6,7 +7,7 @@ import { Socket } from "./socket.js";
 import type { ReconnectOptions, SocketLike } from "./types.js";
 
 /**
- * A class like the standard's `WebSocket`.
+ * A constructor that is compatible with the standard `WebSocket`.
  *
  * @example
  * ```ts
@@ -16,44 +17,45 @@ import type { ReconnectOptions, SocketLike } from "./types.js";
  */
 export type SocketConstructor = new (url: string) => SocketLike;
 
-/** Why the core asks for credentials. */
-const ASK: TokenReason[] = ["dial", "expiring", "refused"];
+/** The reasons for a credentials request, indexed by the number that the core passes. */
+const TOKEN_REASONS: TokenReason[] = ["dial", "expiring", "refused"];
 
+/** The settings and callbacks that a connection passes to its host. */
 export interface HostOptions {
   urls: string[];
   reconnect: ReconnectOptions;
   socket: SocketConstructor;
-  /** Opened while the core loaded. */
+  /** A socket that was opened while the core was loading. */
   early: Socket | undefined;
   onEvent: (event: CoreEvent, json: string) => void;
-  /** Gives a token, or throws. */
-  onAsk: (reason: TokenReason) => Promise<string | undefined>;
-  /** The core broke down: nothing works any more. */
-  onBroken: (error: KalamError) => void;
+  /** Returns a token, or throws. */
+  getToken: (reason: TokenReason) => Promise<string | undefined>;
+  /** Called when the core has crashed and can no longer be used. */
+  onCrash: (error: KalamError) => void;
 }
 
 const ENCODER = new TextEncoder();
-// Of one of the two bytes of a character at most three come.
+// One UTF-16 code unit takes at most three bytes in UTF-8.
 const UTF8_BYTES_MAX = 3;
 let encoded = new Uint8Array(2 ** 14);
 
-/** Text in UTF-8, in memory that the next call uses again. */
+/** Encodes `text` as UTF-8 into a shared buffer, which the next call overwrites. */
 function encode(text: string): Uint8Array {
   if (encoded.length < text.length * UTF8_BYTES_MAX)
     encoded = new Uint8Array(text.length * UTF8_BYTES_MAX);
   return encoded.subarray(0, ENCODER.encodeInto(text, encoded).written);
 }
 
-// What a timer of the platform holds.
+// The longest delay that `setTimeout` supports.
 export const TIMEOUT_MAX_MS = 2 ** 31 - 1;
 
-/** Bounds of the delays between tries. */
+/** The default upper bounds of the reconnect delays. */
 export const DELAY_FIRST_MS = 500;
 export const DELAY_MAX_MS = 30_000;
-/** No limit of tries. */
-export const ENDLESS = -1;
+/** The attempt limit that means unlimited. */
+export const UNLIMITED_ATTEMPTS = -1;
 
-/** Sockets, a clock and a timer for the core; decides nothing. */
+/** The adapter that gives the core sockets, a clock and a timer. It contains no protocol logic. */
 export class Host {
   readonly #options: HostOptions;
   readonly #link: Link;
@@ -61,11 +63,11 @@ export class Host {
   #socket: Socket | undefined;
   #connection = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
-  /** When it rings. */
+  /** The time at which the timer fires. */
   #timerAt = 0;
   #isDraining = false;
-  /** The core broke down or was freed: it must not be called any more. */
-  #isOver = false;
+  /** Whether the core has crashed or was freed. It must not be called after that. */
+  #isStopped = false;
 
   constructor(options: HostOptions) {
     this.#options = options;
@@ -76,40 +78,40 @@ export class Host {
       Math.random(),
       delayFirstMs ?? DELAY_FIRST_MS,
       delayMaxMs ?? DELAY_MAX_MS,
-      attemptsMax ?? ENDLESS,
+      attemptsMax ?? UNLIMITED_ATTEMPTS,
       this,
     );
   }
 
   get isReady(): boolean {
-    return !this.#isOver && this.#link.ready;
+    return !this.#isStopped && this.#link.ready;
   }
 
-  /** The seq up to which a subscription has received everything. */
+  /** Returns the sequence number up to which a subscription has received all changes. */
   resumePoint(id: string): number | undefined {
-    return this.#isOver ? undefined : this.#link.resumePoint(id);
+    return this.#isStopped ? undefined : this.#link.resumePoint(id);
   }
 
-  /** Gives back the core's memory. What was still on its way to it is dropped. */
+  /** Frees the core's memory. Input that arrives later is dropped. */
   free(): void {
-    this.#end();
+    this.#stop();
     this.#link.free();
   }
 
-  /** Tells the core something, and passes on what it says to that. */
-  run(tell: (link: Link) => void): void {
-    if (this.#isOver) return;
+  /** Calls into the core, then dispatches the events that the call produced. */
+  run(call: (link: Link) => void): void {
+    if (this.#isStopped) return;
     try {
-      tell(this.#link);
+      call(this.#link);
     } catch (cause) {
       if (!(cause instanceof WebAssembly.RuntimeError)) throw cause;
-      this.#break(cause);
+      this.#handleCrash(cause);
       return;
     }
     this.#drain();
   }
 
-  // What the core calls. None of these may tell it anything before it returns.
+  // The core calls the following methods. It is not reentrant, so they must not call it synchronously.
 
   now(): number {
     return performance.now();
@@ -120,7 +122,7 @@ export class Host {
     const socket = current?.isFreeFor(url)
       ? current
       : new Socket(url, this.#options.socket);
-    if (socket !== current) this.#leave();
+    if (socket !== current) this.#closeSocket();
     this.#connection = connection;
     this.#socket = socket;
     socket.listen({
@@ -138,15 +140,17 @@ export class Host {
   }
 
   close(connection: number, code: number, reason: string): void {
-    if (connection === this.#connection) this.#leave(code, reason);
+    if (connection === this.#connection) this.#closeSocket(code, reason);
   }
 
   ask(reason: number): void {
-    const give = async () => {
-      // The core is still in the call that asks, and whoever knows a token may use the client.
+    const supplyToken = async () => {
+      // Yield first: the core's call is still on the stack, and the `auth` function may use the client.
       await undefined;
       try {
-        const token = await this.#options.onAsk(ASK[reason] ?? "refused");
+        const token = await this.#options.getToken(
+          TOKEN_REASONS[reason] ?? "refused",
+        );
         this.run((link) =>
           token === undefined
             ? link.giveNone(false, "the client has no credentials")
@@ -158,7 +162,7 @@ export class Host {
         this.run((link) => link.giveNone(isTemporary, message));
       }
     };
-    void give();
+    void supplyToken();
   }
 
   event(json: string): void {
@@ -166,10 +170,10 @@ export class Host {
   }
 
   wait(at: number, isAway: boolean): void {
-    // The time moves with every frame, and a new timer costs more than the frame: the core hears one that rings too
-    // early, and says when it wants the next.
+    // The deadline moves with every frame, and resetting a timer costs more than handling a frame. An early timer is
+    // harmless, because the core then requests the next one.
     if (this.#timer === undefined || at < this.#timerAt) this.#setTimer(at);
-    // Only rows that expire are left then, for which no program of Node has to go on.
+    // While disconnected, the timer only expires rows, which must not keep a Node process alive.
     if (isAway) this.#timer?.unref?.();
     else this.#timer?.ref?.();
   }
@@ -179,7 +183,7 @@ export class Host {
     this.#timer = undefined;
     if (at < 0) return;
     this.#timerAt = at;
-    // Rounded up: the core's clock counts whole milliseconds.
+    // Round up, because the core's clock counts whole milliseconds.
     const delay = Math.ceil(Math.max(0, at - this.now())) + 1;
     this.#timer = setTimeout(
       () => {
@@ -190,12 +194,12 @@ export class Host {
     );
   }
 
-  #leave(code?: number, reason?: string): void {
-    this.#socket?.leave(code, reason);
+  #closeSocket(code?: number, reason?: string): void {
+    this.#socket?.abandon(code, reason);
     this.#socket = undefined;
   }
 
-  /** Passes events on one after another, also those to which a handler leads. */
+  /** Dispatches queued events in order, including those that the handlers cause. */
   #drain(): void {
     if (this.#isDraining) return;
     this.#isDraining = true;
@@ -207,19 +211,19 @@ export class Host {
     }
   }
 
-  #end(): void {
-    this.#isOver = true;
+  #stop(): void {
+    this.#isStopped = true;
     clearTimeout(this.#timer);
-    this.#leave();
+    this.#closeSocket();
   }
 
-  #break(cause: unknown): void {
-    this.#end();
-    this.#options.onBroken(
+  #handleCrash(cause: unknown): void {
+    this.#stop();
+    this.#options.onCrash(
       new KalamError({
         code: "INTERNAL_ERROR",
-        message: "the client's core broke down",
-        hint: "subscribe again, and report what was done before",
+        message: "the client's core crashed",
+        hint: "subscribe again, and report this bug",
         cause,
       }),
     );

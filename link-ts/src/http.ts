@@ -1,13 +1,14 @@
+// The HTTP transport: SQL and authentication requests, with failover between servers.
 import { fromBase64 } from "./base64.js";
 import { KalamError } from "./errors.js";
 import type { StatementResult } from "./types.js";
 
-/** The envelope of `/v1/api/sql`. */
+/** The response body of `/v1/api/sql`. */
 export interface Envelope {
   status: "success" | "error";
   results: StatementResult[];
   took: number;
-  /** What it was parsed from. */
+  /** The JSON text that the envelope was parsed from. */
   text: string;
   error?: {
     code: string;
@@ -17,43 +18,43 @@ export interface Envelope {
   };
 }
 
-export interface LoginAnswer {
+export interface LoginResponse {
   user: { id: string; role: string };
   expires_at: string;
   access_token: string;
   refresh_token: string;
 }
 
-interface Call {
+interface PostRequest {
   path: string;
   body?: string;
   token?: string | undefined;
   signal?: AbortSignal | undefined;
-  /** How long one server may take. */
-  limitMs?: number;
-  /** Whether another server may be asked after such a failure. */
-  mayRepeat: (error: unknown) => boolean;
+  /** The timeout per server. */
+  timeoutMs?: number;
+  /** Returns whether the request may be retried on another server after this error. */
+  canRetry: (error: unknown) => boolean;
 }
 
-interface Refusal {
+interface ErrorBody {
   error?: unknown;
   message?: unknown;
 }
 
-// Enough of an answer that is not the server's, a proxy's page for example, to recognise it.
+// Enough characters to recognize an unexpected response, such as a proxy's error page.
 const SHOWN_CHARS_MAX = 200;
 
-// While one is under way, live rows and queries wait for its token.
+// The sign-in timeout. Queries and live queries are blocked while a sign-in is in flight.
 const SIGN_IN_MAX_MS = 10_000;
 
 const UNAUTHORIZED = 401;
 const TOO_MANY_REQUESTS = 429;
 const SERVER_ERRORS = 500;
 
-/** No scheme, or one that has an address of the HTTP API. What is no address of a host stays as it is. */
+/** Matches an HTTP or WebSocket scheme, or a missing one. It does not match other schemes, paths or an empty string. */
 const SCHEME = /^(?:(?:http|ws)(s?):\/\/)?(?!\w+:\/\/|\/|$)/i;
 
-/** Address of the HTTP API of a server, which may be given by that of its socket, or as `host:port`. */
+/** Returns the base URL of the HTTP API. Also accepts a WebSocket URL or `host:port`. */
 export function httpAddress(url: string): string {
   return url
     .trim()
@@ -62,13 +63,13 @@ export function httpAddress(url: string): string {
     .replace(SCHEME, (_, s = "") => `http${s.toLowerCase()}://`);
 }
 
-/** Requests to a server, or to the next one of several if it cannot be reached. */
+/** An HTTP client that fails over to the next server when one is unreachable. */
 export class Http {
   readonly #bases: string[];
   readonly #fetch: typeof fetch;
   #current = 0;
 
-  /** `bases` as {@link httpAddress} gives them. */
+  /** Creates the client. `bases` must be normalized by {@link httpAddress}. */
   constructor(bases: string[], fetch: typeof globalThis.fetch) {
     this.#bases = bases;
     this.#fetch = fetch;
@@ -79,68 +80,71 @@ export class Http {
     token: string | undefined,
     signal?: AbortSignal,
   ): Promise<Envelope> {
-    const answer = await this.#post({
+    const response = await this.#post({
       path: "/v1/api/sql",
       body,
       token,
       signal,
-      mayRepeat: isUnsent,
+      canRetry: isUnsent,
     });
-    const envelope = answer.json as Partial<Envelope> | undefined;
+    const envelope = response.json as Partial<Envelope> | undefined;
     envelope?.results?.forEach(decodeBytes);
     if (envelope?.status === "success" && envelope.results)
-      return { ...envelope, text: answer.text } as Envelope;
+      return { ...envelope, text: response.text } as Envelope;
     if (envelope?.status === "error" && envelope.error)
-      throw toError(envelope.error, answer.status, envelope.results);
-    throw refusal(answer);
+      throw toError(envelope.error, response.status, envelope.results);
+    throw responseError(response);
   }
 
-  async login(user: string, password: string): Promise<LoginAnswer> {
+  async login(user: string, password: string): Promise<LoginResponse> {
     return this.#signIn({
       path: "/v1/api/auth/login",
       body: JSON.stringify({ user, password }),
-      // Twice does no harm, and browsers do not tell whether a request was sent.
-      mayRepeat: () => true,
+      // Signing in twice is harmless, and browsers do not reveal whether a request was sent.
+      canRetry: () => true,
     });
   }
 
-  async exchange(token: string): Promise<LoginAnswer> {
+  async exchange(token: string): Promise<LoginResponse> {
     return this.#signIn({
       path: "/v1/api/auth/exchange",
       token,
-      mayRepeat: () => true,
+      canRetry: () => true,
     });
   }
 
   async logout(token?: string): Promise<void> {
-    const answer = await this.#post({
+    const response = await this.#post({
       path: "/v1/api/auth/logout",
       token,
-      mayRepeat: isUnsent,
+      canRetry: isUnsent,
     });
-    if (answer.status !== 200) throw refusal(answer);
+    if (response.status !== 200) throw responseError(response);
   }
 
-  /** Without a token, the browser sends its cookie. */
-  async refresh(token?: string): Promise<LoginAnswer> {
+  /** Refreshes a session. If `token` is omitted, the browser sends the refresh cookie. */
+  async refresh(token?: string): Promise<LoginResponse> {
     return this.#signIn({
       path: "/v1/api/auth/refresh",
       token,
-      // Used twice, a token ends all that came of it.
-      mayRepeat: isUnsent,
+      // Using a refresh token twice revokes the whole session.
+      canRetry: isUnsent,
     });
   }
 
-  async #signIn(call: Call): Promise<LoginAnswer> {
-    const answer = await this.#post({ ...call, limitMs: SIGN_IN_MAX_MS });
-    const tokens = answer.json as Partial<LoginAnswer> | undefined;
-    if (answer.status === 200 && tokens?.access_token && tokens.refresh_token)
-      return tokens as LoginAnswer;
-    throw refusal(answer);
+  async #signIn(request: PostRequest): Promise<LoginResponse> {
+    const response = await this.#post({
+      ...request,
+      timeoutMs: SIGN_IN_MAX_MS,
+    });
+    const tokens = response.json as Partial<LoginResponse> | undefined;
+    if (response.status === 200 && tokens?.access_token && tokens.refresh_token)
+      return tokens as LoginResponse;
+    throw responseError(response);
   }
 
-  async #post(call: Call): Promise<Answer> {
-    const { path, body, token, signal, limitMs, mayRepeat } = call;
+  async #post(request: PostRequest): Promise<RawResponse> {
+    const { path, body, token, signal, timeoutMs, canRetry } = request;
     const headers: Record<string, string> = {
       accept: "application/json; bytes=base64",
     };
@@ -152,7 +156,7 @@ export class Http {
     let failure: unknown;
     for (let tried = 0; tried < this.#bases.length; tried += 1) {
       const base = this.#bases[this.#current % this.#bases.length];
-      if (limitMs !== undefined) init.signal = AbortSignal.timeout(limitMs);
+      if (timeoutMs !== undefined) init.signal = AbortSignal.timeout(timeoutMs);
       try {
         const { status, text } = await this.#send(`${base}${path}`, init);
         return { status, text, json: parse(text) };
@@ -160,7 +164,7 @@ export class Http {
         if (signal?.aborted) throw signal.reason;
         failure = error;
         this.#current += 1;
-        if (!mayRepeat(error)) break;
+        if (!canRetry(error)) break;
       }
     }
     throw this.#unreachable(failure);
@@ -181,13 +185,13 @@ export class Http {
   }
 }
 
-interface Answer {
+interface RawResponse {
   status: number;
   text: string;
   json: unknown;
 }
 
-/** Applications read BYTES in `results` as arrays of numbers, whichever form the server has sent. */
+/** Converts base64 BYTES values to arrays of numbers, which is the form that applications expect in `results`. */
 function decodeBytes({ schema = [], rows = [] }: StatementResult): void {
   for (const { data_type, index } of schema)
     if (data_type === "Bytes")
@@ -204,7 +208,7 @@ function parse(text: string): unknown {
   }
 }
 
-/** What Node says when it could not connect. */
+/** The error codes that Node reports when it cannot connect. */
 const UNSENT = new Set<unknown>([
   "ECONNREFUSED",
   "EHOSTUNREACH",
@@ -215,15 +219,15 @@ const UNSENT = new Set<unknown>([
   "UND_ERR_CONNECT_TIMEOUT",
 ]);
 
-/** Whether no connection was made, as far as the platform tells. Once it stood, the request may have been executed. */
+/** Returns whether the request is known not to have been sent. Once connected, the server may have executed it. */
 function isUnsent(error: unknown): boolean {
   const { cause } = (error ?? {}) as { cause?: Record<string, unknown> };
-  // A connection that stood can end with some of the same codes.
+  // An established connection can fail with some of the same codes.
   const isOpen = cause?.syscall === "read" || cause?.syscall === "write";
   return UNSENT.has(cause?.code) && !isOpen;
 }
 
-/** A server's error as a {@link KalamError}. */
+/** Converts a server error to a {@link KalamError}. */
 export function toError(
   error: NonNullable<Envelope["error"]>,
   status?: number,
@@ -239,9 +243,9 @@ export function toError(
   });
 }
 
-/** Of a request that was not let in, or an answer that is no server's. */
-function refusal({ status, text, json }: Answer): KalamError {
-  const { error, message } = (json ?? {}) as Refusal;
+/** Builds the error for a response that has no SQL envelope: a rejected request, or a response from a proxy. */
+function responseError({ status, text, json }: RawResponse): KalamError {
+  const { error, message } = (json ?? {}) as ErrorBody;
   if (typeof error === "string" && typeof message === "string")
     return new KalamError({
       code:
@@ -252,7 +256,7 @@ function refusal({ status, text, json }: Answer): KalamError {
     });
   return new KalamError({
     code: "PROTOCOL",
-    message: `unexpected answer with status ${status}: ${text.slice(0, SHOWN_CHARS_MAX)}`,
+    message: `unexpected response with status ${status}: ${text.slice(0, SHOWN_CHARS_MAX)}`,
     retryable: status >= SERVER_ERRORS,
     status,
   });

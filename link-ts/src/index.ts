@@ -1,3 +1,4 @@
+// The exports that all entry points share. Each file in `entry/` adds `createClient` for its platform.
 export { Auth, type AuthKind, type AuthProvider } from "./auth.js";
 export { BrowserSession, type SessionState } from "./browser-session.js";
 export type { ClientOptions, KalamClient } from "./client.js";

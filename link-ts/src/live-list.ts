@@ -1,4 +1,5 @@
-// A long list that grows page by page and stays live. Pages are ranges of a column, so rows that come or go shift none of them.
+// A paginated live list for infinite scroll. Pages are value ranges of a column (keyset pagination), so inserts and
+// deletes do not shift them.
 import type {
   KalamClient,
   KalamError,
@@ -6,10 +7,10 @@ import type {
   LiveStatus,
   Row,
 } from "kalam-link";
-import { named, quoted } from "./statements.js";
+import { checkTableName, quoted } from "./statements.js";
 
 /**
- * Which rows a list has.
+ * Options for `useLiveList`.
  *
  * @example
  * ```ts
@@ -17,19 +18,25 @@ import { named, quoted } from "./statements.js";
  * ```
  */
 export interface LiveListOptions<T> {
+  /** The table to read. */
   table: string;
-  /** Orders the list: best the next column of the key, or of an index, after those that `where` fixes. Rows with NULL are left out. */
+  /**
+   * The column to sort and paginate by. Rows in which it is NULL are omitted. For best performance, use the primary key
+   * or index column that follows the columns fixed by `where`.
+   */
   by: keyof T & string;
+  /** Whether to sort in descending order. Defaults to false. */
   descending?: boolean;
-  /** As after WHERE. */
+  /** A SQL condition, without the WHERE keyword. */
   where?: string;
+  /** The values of `$1`, `$2`, … in `where`. */
   params?: readonly unknown[];
-  /** Rows at first, and with each `loadMore` (50). */
+  /** The number of rows in the first page and in each page that `loadMore` adds. Defaults to 50. */
   pageSize?: number;
 }
 
 /**
- * What `useLiveList` gives.
+ * The return value of `useLiveList`.
  *
  * @example
  * ```ts
@@ -40,37 +47,38 @@ export interface LiveListState<T> {
   rows: readonly T[];
   status: LiveStatus;
   error: KalamError | undefined;
+  /** Whether there are rows beyond the loaded pages. */
   hasMore: boolean;
   isLoadingMore: boolean;
-  /** Adds a page, unless one is on its way. Without a connection it waits for one. */
+  /** Loads the next page, unless one is already loading. While offline, it waits for the connection. */
   loadMore: () => void;
 }
 
-/** Pages that one live query has, from the end of the range before. */
+/** Consecutive pages served by one live query. A range starts where the previous one ends. */
 interface Range<T> {
   query: LiveQuery<T>;
   pages: number;
-  /** The value that it ends with; none at the end of the list. */
+  /** The last value of the sort column in this range, or `undefined` if the range extends to the end of the list. */
   last: unknown;
 }
 
 const PAGE_SIZE = 50;
-/** With the row that tells whether there are more, the highest LIMIT of a subscription. */
+/** The highest LIMIT of a subscription, minus the extra row that reveals whether there are more. */
 const PAGE_SIZE_MAX = 9_999;
 
-/** A store for React, with one watcher. */
+/** An external store for React, with a single subscriber. */
 export class LiveList<T> {
   readonly #client: KalamClient;
   readonly #options: LiveListOptions<T>;
   #ranges: Range<T>[] = [];
-  #told: (() => void) | undefined;
-  /** Closes all of its queries. */
+  #listener: (() => void) | undefined;
+  /** The controller that closes all live queries of the list. */
   #queries = new AbortController();
-  /** The ranges are closed, and stay in sight until others are loaded. */
+  /** Whether the ranges are closed. Their rows stay visible until the replacements have loaded. */
   #isOutdated = false;
   #state: LiveListState<T>;
   #isLoading = false;
-  /** Of the last page. */
+  /** The error from loading the most recent page. */
   #error: KalamError | undefined;
 
   constructor(client: KalamClient, options: LiveListOptions<T>) {
@@ -81,21 +89,24 @@ export class LiveList<T> {
 
   readonly state = (): LiveListState<T> => this.#state;
 
-  readonly subscribe = (told: () => void): (() => void) => {
-    this.#told = told;
+  readonly subscribe = (listener: () => void): (() => void) => {
+    this.#listener = listener;
     this.#ranges = [];
-    this.#begin();
-    const ignore = this.#client.onConnect(
+    this.#reload();
+    const removeListener = this.#client.onConnect(
       () => this.#error && this.#loadMore(),
     );
     return () => {
-      ignore();
+      removeListener();
       this.#queries.abort();
     };
   };
 
-  /** Also after a resync: the ranges were cut for other rows, and one without an end would take all of a room that was joined. */
-  #begin(): void {
+  /**
+   * Loads the list from the start. A resync needs this too, because the ranges were chosen for other rows: an
+   * open-ended range would load every row that has just become visible.
+   */
+  #reload(): void {
     this.#queries.abort();
     this.#queries = new AbortController();
     this.#isOutdated = true;
@@ -114,7 +125,7 @@ export class LiveList<T> {
   }
 
   readonly #loadMore = (): void => {
-    const isWatched = this.#told && !this.#queries.signal.aborted;
+    const isWatched = this.#listener && !this.#queries.signal.aborted;
     const isComplete = this.#ranges.length > 0 && !this.#state.hasMore;
     if (isWatched && !this.#isLoading && !isComplete)
       this.#showLoading((signal) => this.#addPage(this.#ranges, signal));
@@ -126,7 +137,7 @@ export class LiveList<T> {
       if (signal.aborted) return;
       this.#isLoading = isLoading;
       this.#error = error;
-      this.#tell();
+      this.#notify();
     };
     show(true);
     load(signal).then(
@@ -135,7 +146,10 @@ export class LiveList<T> {
     );
   }
 
-  /** Ranges of equal size become one, as digits carry in a binary number: a thousand pages are ten subscriptions at most. */
+  /**
+   * Appends a page. Ranges of equal size are merged like carries in a binary counter, so a thousand pages need at most
+   * ten subscriptions.
+   */
   async #addPage(
     ranges: Range<T>[],
     signal: AbortSignal,
@@ -151,17 +165,17 @@ export class LiveList<T> {
       ahead.rows.length > size ? (ahead.rows[size - 1] as Row)[by] : undefined;
     let [kept, pages] = [ranges.length, 1];
     for (; ranges[kept - 1]?.pages === pages; kept -= 1) pages *= 2;
-    // Until then it hears of a resync that would move the end of the page.
+    // Keep `ahead` open until the range has loaded, to detect a resync that would move the page boundary.
     const query = await this.#load(signal, {
       after: ranges[kept - 1]?.last,
       last,
     }).finally(() => ahead.close());
     for (const range of ranges.splice(kept)) range.query.close();
     ranges.push({ query, pages, last });
-    query.onRows(() => this.#tell());
+    query.onRows(() => this.#notify());
   }
 
-  /** With a limit it only looks for where a page ends. */
+  /** Starts a live query for a range. With `limit`, it selects only the sort column, to find the page boundary. */
   async #load(
     signal: AbortSignal,
     { after, last, limit }: { after: unknown; last?: unknown; limit?: number },
@@ -172,7 +186,7 @@ export class LiveList<T> {
     const [beyond, within, order] = descending
       ? ["<", ">=", "DESC"]
       : [">", "<=", "ASC"];
-    let sql = `SELECT ${limit ? by : "*"} FROM ${named(table)} WHERE ${by} IS NOT NULL`;
+    let sql = `SELECT ${limit ? by : "*"} FROM ${checkTableName(table)} WHERE ${by} IS NOT NULL`;
     if (where) sql += ` AND (${where})`;
     if (after !== undefined)
       sql += ` AND ${by} ${beyond} $${params.push(after)}`;
@@ -181,7 +195,7 @@ export class LiveList<T> {
     if (limit) sql += ` LIMIT $${params.push(limit)}`;
     const query = this.#client.live<T>(sql, params, {
       signal,
-      onResync: (reason) => reason !== "window_reloaded" && this.#begin(),
+      onResync: (reason) => reason !== "window_reloaded" && this.#reload(),
     });
     try {
       await query.ready();
@@ -192,9 +206,9 @@ export class LiveList<T> {
     return query;
   }
 
-  #tell(): void {
+  #notify(): void {
     this.#state = this.#current();
-    this.#told?.();
+    this.#listener?.();
   }
 
   #current(): LiveListState<T> {

@@ -1,10 +1,11 @@
+// The live query: applies the core's edits to an array of rows and notifies listeners.
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
 import { guarded, KalamError, unlessAborted } from "./errors.js";
 import type { Field, LiveStatus, Row } from "./types.js";
 import { exactEvent, RowReader, type ValueOptions } from "./values.js";
 
 /**
- * What `onRows` is given.
+ * A listener for {@link LiveQuery.onRows}.
  *
  * @example
  * ```ts
@@ -15,7 +16,7 @@ import { exactEvent, RowReader, type ValueOptions } from "./values.js";
 export type RowsListener<T> = (rows: readonly T[], status: LiveStatus) => void;
 
 /**
- * One step from the rows that a listener had to those of now. Positions are those after the steps before it.
+ * One edit to the rows of a live query. Apply edits in order: each index assumes that the earlier edits were applied.
  *
  * @example
  * ```ts
@@ -34,7 +35,7 @@ export type LiveEdit<T> =
   | { kind: "remove"; index: number; old: T };
 
 /**
- * What `onEdits` is given.
+ * A listener for {@link LiveQuery.onEdits}.
  *
  * @example
  * ```ts
@@ -47,14 +48,14 @@ export type EditsListener<T> = (
   status: LiveStatus,
 ) => void;
 
-/** What a live query needs of its client. */
+/** The parts of the client that a live query uses. */
 export interface LiveOwner {
   close(id: string): void;
   values: ValueOptions;
 }
 
 /**
- * The current rows of a query, kept up to date until it is closed.
+ * The result of a query, kept up to date until it is closed. Created by {@link KalamClient.live}.
  *
  * @example
  * ```ts
@@ -63,28 +64,28 @@ export interface LiveOwner {
  * ```
  */
 export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
-  /** Its name among the subscriptions of the client. */
+  /** The subscription id, which is unique within the client. */
   readonly id: string;
-  /** Its text. */
+  /** The SQL text of the query. */
   readonly sql: string;
   readonly #owner: LiveOwner;
   readonly #listeners = new Set<RowsListener<T>>();
-  readonly #editors = new Set<EditsListener<T>>();
-  /** Not yet told to those who listen to edits. */
+  readonly #editListeners = new Set<EditsListener<T>>();
+  /** The edits that `onEdits` listeners have not received yet. */
   #edits: LiveEdit<T>[] = [];
   #reader: RowReader | undefined;
   #rows: T[] = [];
   #schema: readonly Field[] = [];
-  /** What was handed out last; void after an edit. */
+  /** The cached array that `rows` returns. Every edit invalidates it. */
   #snapshot: readonly T[] | undefined;
-  /** As the core said last. */
+  /** The status that the core reported last. */
   #status: LiveStatus = "loading";
   #error: KalamError | undefined;
   #isClosed = false;
-  /** Rises with every change; who iterates remembers which one was seen. */
+  /** A counter that increases with every change, so that iterators can detect new rows. */
   #version = 0;
   #wakers: (() => void)[] = [];
-  #isTelling = false;
+  #isNotifyScheduled = false;
 
   /** @internal */
   constructor(id: string, sql: string, owner: LiveOwner) {
@@ -93,36 +94,37 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     this.#owner = owner;
   }
 
-  /** The rows as they are now: a new array after each change, in the order of ORDER BY or else of the key. */
+  /** The current rows, sorted by ORDER BY or else by primary key. Every change creates a new array. */
   get rows(): readonly T[] {
     this.#snapshot ??= this.#rows.slice();
     return this.#snapshot;
   }
 
-  /** `live` once the rows are complete; `catching_up` and `offline` mean complete up to a moment in the past. */
+  /** The current status. While it is `catching_up` or `offline`, the rows are complete but may be out of date. */
   get status(): LiveStatus {
     return this.#error ? "failed" : this.#status;
   }
 
-  /** The selected columns; none before the server has answered. */
+  /** The selected columns. Empty until the server has accepted the query. */
   get schema(): readonly Field[] {
     return this.#schema;
   }
 
-  /** Why the status is `failed`. */
+  /** The error, if the status is `failed`. */
   get error(): KalamError | undefined {
     return this.#error;
   }
 
-  /** Whether it was closed: by `close`, by the signal that it was given, or by the client. */
+  /** Whether the query was closed by `close()`, by its abort signal or by the client. */
   get isClosed(): boolean {
     return this.#isClosed;
   }
 
   /**
-   * Calls a function with the rows now, if there are any yet, and after each change. One commit is one call.
+   * Calls `listener` after each change, and immediately if rows have already arrived. A commit is never split across
+   * calls.
    *
-   * @returns a function that ends it
+   * @returns A function that removes the listener.
    */
   onRows(listener: RowsListener<T>): () => void {
     this.#listeners.add(listener);
@@ -133,10 +135,10 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   }
 
   /**
-   * Calls a function with what changes, for those who keep the rows elsewhere: in a list on the screen, in a store.
-   * It begins with a `reset` to the rows of now, if there are any yet.
+   * Calls `listener` with the edits of each change. Use it to maintain your own copy of the rows, such as a DOM list or
+   * a store. If rows have already arrived, the first call is a `reset` with the current rows.
    *
-   * @returns a function that ends it
+   * @returns A function that removes the listener.
    *
    * @example
    * ```ts
@@ -147,17 +149,17 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
    * ```
    */
   onEdits(listener: EditsListener<T>): () => void {
-    // Those who were there before hear the same steps from the rows that they had.
+    // Deliver pending edits to the existing listeners first, because the new listener's `reset` includes them.
     this.#flush();
-    this.#editors.add(listener);
+    this.#editListeners.add(listener);
     if (this.#version > 0)
       listener([{ kind: "reset", rows: this.rows }], this.status);
     return () => {
-      this.#editors.delete(listener);
+      this.#editListeners.delete(listener);
     };
   }
 
-  /** Resolves when the rows are complete for the first time; rejects if they never will be. */
+  /** Resolves to the rows once the status is `live`. Rejects if the query fails or is closed first. */
   async ready(signal?: AbortSignal): Promise<readonly T[]> {
     while (this.status !== "live") {
       if (this.#error) throw this.#error;
@@ -167,22 +169,26 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     return this.rows;
   }
 
-  /** Ends the query. The rows stay readable. */
+  /** Closes the query. `rows` keeps its last value. */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    // One of them may be closing it while the others are still to be called.
+    // A listener may be closing the query, and the remaining listeners must not be called after that.
     this.#listeners.clear();
-    this.#editors.clear();
+    this.#editListeners.clear();
     this.#owner.close(this.id);
     this.#wake();
   }
 
+  /** Closes the query at the end of an `await using` block. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.close();
   }
 
-  /** Each state of the rows from `live` on; states that pass while nobody waits are skipped. */
+  /**
+   * Yields the rows after the initial snapshot and after each change. A slow consumer skips intermediate states.
+   * Leaving the loop closes the query.
+   */
   async *[Symbol.asyncIterator](): AsyncIterator<readonly T[], void, void> {
     let seen = 0;
     try {
@@ -200,8 +206,8 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     }
   }
 
-  /** @internal What the core says about it. */
-  take(parsed: SubscriptionCoreEvent, json: string): void {
+  /** @internal Applies an event from the core. */
+  handleEvent(parsed: SubscriptionCoreEvent, json: string): void {
     const event = exactEvent(parsed, json, this.#reader);
     switch (event.type) {
       case "subscription_ack":
@@ -224,26 +230,26 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     }
     this.#snapshot = undefined;
     this.#version += 1;
-    this.#tell();
+    this.#notify();
   }
 
-  /** @internal Why the client has given up; none once it has found the server after all. */
+  /** @internal Sets the error that made the client give up, or clears it after a reconnect. */
   setFailure(error: KalamError | undefined): void {
     if (this.#error === error) return;
     this.#error = error;
     this.#version += 1;
-    this.#tell();
+    this.#notify();
   }
 
   #reset(rows: Row[]): void {
     this.#rows = rows.map((row) => this.#convert(row));
-    if (this.#editors.size > 0)
+    if (this.#editListeners.size > 0)
       this.#edits = [{ kind: "reset", rows: this.#rows.slice() }];
   }
 
   #edit(edit: Edit): void {
     const step = this.#apply(edit);
-    if (this.#editors.size > 0) this.#edits.push(step);
+    if (this.#editListeners.size > 0) this.#edits.push(step);
   }
 
   #apply([kind, index, given]: Edit): LiveEdit<T> {
@@ -267,12 +273,12 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
     return this.#reader ? this.#reader.convert<T>(row) : (row as T);
   }
 
-  /** Once for all changes of one turn of the event loop. */
-  #tell(): void {
-    if (this.#isTelling) return;
-    this.#isTelling = true;
+  /** Notifies listeners in a microtask, once for all changes made until then. */
+  #notify(): void {
+    if (this.#isNotifyScheduled) return;
+    this.#isNotifyScheduled = true;
     queueMicrotask(() => {
-      this.#isTelling = false;
+      this.#isNotifyScheduled = false;
       if (!this.#isClosed) {
         this.#flush();
         for (const listener of this.#listeners)
@@ -285,7 +291,7 @@ export class LiveQuery<T = Row> implements AsyncIterable<readonly T[]> {
   #flush(): void {
     const edits = this.#edits;
     this.#edits = [];
-    for (const listener of this.#editors)
+    for (const listener of this.#editListeners)
       guarded(() => listener(edits, this.status));
   }
 

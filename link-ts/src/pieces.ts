@@ -1,8 +1,8 @@
-// A text that comes piece by piece, in few writes.
+// Implements `streamInto`: batches the chunks of a streamed string into few writes.
 import type { QueryOptions } from "./types.js";
 
 /**
- * What `streamInto` may be told.
+ * Options for {@link Queries.streamInto}.
  *
  * @example
  * ```ts
@@ -11,14 +11,17 @@ import type { QueryOptions } from "./types.js";
  * ```
  */
 export interface PiecesOptions extends Omit<QueryOptions, "requestId"> {
-  /** After each write but the last, in ms (50). */
+  /** The pause between writes, in milliseconds. Defaults to 50. */
   pauseMs?: number;
 }
 
-/** Twenty steps a second look fluent. */
+/** The default pause. Twenty updates per second look smooth. */
 const PAUSE_MS = 50;
 
-/** Calls `write` with the text so far, one call at a time. None is under way when this has ended, well or not. */
+/**
+ * Calls `write` with the text received so far, one call at a time. No write is in flight when the returned promise
+ * settles.
+ */
 export async function writePieces(
   pieces: AsyncIterable<string> | Iterable<string>,
   write: (text: string) => Promise<void>,
@@ -26,16 +29,16 @@ export async function writePieces(
 ): Promise<string> {
   let text = "";
   let written: string | undefined;
-  let isOver = false;
+  let isDone = false;
   let endPause = () => {};
-  /** Stays once it has failed. */
+  /** The running write loop. It stays set after a failure, so that the error is rethrown. */
   let writing: Promise<void> | undefined;
   let hasFailed = false;
   const catchUp = async () => {
-    while (written !== text && !isOver) {
+    while (written !== text && !isDone) {
       written = text;
       await write(text);
-      if (!isOver)
+      if (!isDone)
         await new Promise<void>((resolve) => {
           const timer = setTimeout(resolve, pauseMs);
           endPause = () => {
@@ -58,7 +61,7 @@ export async function writePieces(
       });
     }
   } finally {
-    isOver = true;
+    isDone = true;
     endPause();
     await writing;
   }

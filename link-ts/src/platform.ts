@@ -1,36 +1,37 @@
+// Platform differences: loading WebAssembly, finding a WebSocket and watching the network state.
 import { fromBase64 } from "./base64.js";
 import type { LoadModule } from "./core.js";
 import type { SocketConstructor } from "./host.js";
 
-/** What differs between the places where the client runs. */
+/** The behaviour that differs between runtimes. */
 export interface Platform {
   loadModule: LoadModule;
-  /** An open socket keeps the program from ending. */
-  endsWhenIdle?: true;
-  /** `fetch` may send a request again by itself. */
-  repeatsPosts?: true;
-  /** The standard's, or one like it; at once where it is there. */
+  /** Set if an open socket keeps the process alive, so the client must close an idle one. */
+  closesIdleSocket?: true;
+  /** Set if `fetch` may resend a POST request automatically. */
+  resendsPosts?: true;
+  /** Returns a WebSocket constructor, synchronously if one is available. */
   loadSocket: () => SocketConstructor | Promise<SocketConstructor>;
 }
 
-/** The one of the page, worker or runtime. */
+/** Returns the runtime's global `WebSocket`, if there is one. */
 export function globalSocket(): SocketConstructor | undefined {
   return globalThis.WebSocket as unknown as SocketConstructor | undefined;
 }
 
-/** A module that was packed into text: `deflate` in base64. */
+/** Compiles a WebAssembly module that is deflated and base64-encoded. */
 export async function unpack(packed: string): Promise<WebAssembly.Module> {
   const bytes = fromBase64(packed);
   const { readable, writable } = new DecompressionStream("deflate");
   const writer = writable.getWriter();
-  // Text that is cut short or altered makes the reading end fail, of which the caller hears.
+  // Truncated or corrupt data also fails the readable side, which reports the error to the caller.
   writer.write(bytes).catch(() => {});
   writer.close().catch(() => {});
-  return WebAssembly.compile(await collected(readable));
+  return WebAssembly.compile(await readAll(readable));
 }
 
-/** All that a stream gives. `Response` has a method for it, which takes milliseconds longer in a page that loads. */
-async function collected(
+/** Reads a stream to its end. `Response.arrayBuffer` takes several milliseconds longer while a page is loading. */
+async function readAll(
   stream: ReadableStream<Uint8Array>,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const reader = stream.getReader();
@@ -51,16 +52,16 @@ async function collected(
   return bytes;
 }
 
-/** What browsers say about network and page, to whoever wants to know; returns a function that ends it. */
+/** Reports the browser's online, offline and visibility events. Returns a function that removes the listeners. */
 export function watchNetwork(
-  tell: (hint: "online" | "offline" | "visible") => void,
+  notify: (hint: "online" | "offline" | "visible") => void,
 ): () => void {
   const target = globalThis as unknown as Partial<EventTarget>;
   if (!target.addEventListener) return () => {};
-  const online = () => tell("online");
-  const offline = () => tell("offline");
+  const online = () => notify("online");
+  const offline = () => notify("offline");
   const visible = () => {
-    if (document.visibilityState === "visible") tell("visible");
+    if (document.visibilityState === "visible") notify("visible");
   };
   target.addEventListener("online", online);
   target.addEventListener("offline", offline);

@@ -1,3 +1,4 @@
+// Presence: a row that exists while the client is connected.
 import type { Connection } from "./connection.js";
 import { guarded, KalamError } from "./errors.js";
 import { insertInto } from "./statements.js";
@@ -5,12 +6,13 @@ import type { Subscriptions } from "./subscriptions.js";
 import { inTransaction } from "./transaction.js";
 import type { Row, SubscriptionEvent, TransactionStatement } from "./types.js";
 
-/** Timers overflow after 24 days. */
+/** The longest renewal interval. `setTimeout` overflows after 24 days. */
 const RENEWAL_MAX_MS = 86_400_000;
 const RETRY_MS = 1_000;
 
 /**
- * A row that is there while the client is connected. It is written again on each connection, and before it expires.
+ * A row that exists while the client is connected. Created by {@link KalamClient.presence}. The client rewrites the row
+ * after every reconnect, and before its TTL expires.
  *
  * @example
  * ```ts
@@ -24,14 +26,14 @@ export class Presence {
   readonly #connection: Connection;
   readonly #onError: (error: KalamError) => void;
   readonly #subscription = new AbortController();
-  /** None once it is closed. */
+  /** The row to keep, or `undefined` after `close`. */
   #row: object | undefined;
-  /** Of the row that was written last. */
+  /** The `_seq` of the most recently written row. */
   #seq: unknown;
-  /** None without a connection. */
+  /** The renewal interval, or `undefined` while disconnected. */
   #renewalMs: number | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
-  /** One write is under way at a time; of those that come meanwhile the last counts. */
+  /** Whether a write is in flight. Updates made meanwhile are coalesced, and only the last is written. */
   #isWriting = false;
   #isDue = false;
 
@@ -46,30 +48,30 @@ export class Presence {
     this.#row = row;
     this.#connection = client.connection;
     this.#onError = onError;
-    // It has no rows. It keeps the socket open, and tells the table's TTL on each connection.
+    // This subscription matches no rows. It keeps the socket open and reports the table's TTL on each connection.
     void client.subscriptions.events<Row>(
       `SELECT * FROM ${table} WHERE false`,
-      (event) => this.#take(event),
+      (event) => this.#handleEvent(event),
       { lastRows: 0, signal: this.#subscription.signal },
       () => this.close(),
     );
   }
 
-  /** Puts another row in its place. */
+  /** Replaces the row. Does nothing after `close()`. */
   set(row: object): void {
     if (!this.#row) return;
     this.#row = row;
     void this.#write();
   }
 
-  /** Deletes the row. */
+  /** Deletes the row and stops renewing it. */
   close(): void {
     if (!this.#row) return;
     this.#row = undefined;
     void this.#write();
   }
 
-  #take(event: SubscriptionEvent): void {
+  #handleEvent(event: SubscriptionEvent): void {
     if (event.type === "error") this.#fail(event.error);
     else if (event.type === "offline") {
       this.#renewalMs = undefined;
@@ -81,7 +83,7 @@ export class Presence {
       this.#fail(
         new KalamError({
           code: "INVALID_INPUT",
-          message: `${this.#table} is no STREAM table`,
+          message: `${this.#table} is not a STREAM table`,
         }),
       );
   }
@@ -122,8 +124,8 @@ export class Presence {
       const { sql, params } = insertInto(this.#table, [this.#row as Row]);
       statements.push([`${sql}, _seq`, params]);
     }
-    const answer = await this.#connection.query(inTransaction(statements));
-    // The last cell of the statement before COMMIT.
-    if (answer) this.#seq = answer.results.at(-2)?.rows?.[0]?.at(-1);
+    const response = await this.#connection.query(inTransaction(statements));
+    // `_seq` is the last column of the statement before COMMIT.
+    if (response) this.#seq = response.results.at(-2)?.rows?.[0]?.at(-1);
   }
 }

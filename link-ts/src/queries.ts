@@ -1,3 +1,4 @@
+// The query methods that the client and `client.as(user)` share.
 import type { TokenSource } from "./auth.js";
 import { enclosable, loadCore } from "./core.js";
 import { KalamError } from "./errors.js";
@@ -17,19 +18,20 @@ import type {
 } from "./types.js";
 import { RowReader, type ValueOptions } from "./values.js";
 
-/** @internal How statements reach the server, and their answers are read. */
-export interface Route {
+/** @internal The transport, credentials and value settings that queries use. */
+export interface QueryContext {
   platform: Platform;
   http: Http;
   tokens: TokenSource;
   values: ValueOptions;
   namespace: string | undefined;
-  /** A request has succeeded, so the credentials are valid. */
+  /** Called after a successful request, which proves that the credentials are valid. */
   onSuccess(): void;
 }
 
 /**
- * Statements over HTTP: those of a client itself, or those that `client.as(user)` runs for another user.
+ * The methods that run SQL over HTTP. The client has them, and `client.as(user)` returns a set that impersonates
+ * another user.
  *
  * @example
  * ```ts
@@ -39,18 +41,19 @@ export interface Route {
  * ```
  */
 export class Queries {
-  readonly #route: Route;
-  /** `EXECUTE AS USER 'name'`, if they are another user's. */
-  readonly #acting: string | undefined;
+  readonly #context: QueryContext;
+  /** The `EXECUTE AS USER 'name'` prefix, when impersonating a user. */
+  readonly #executeAsPrefix: string | undefined;
 
   /** @internal */
-  constructor(route: Route, acting?: string) {
-    this.#route = route;
-    this.#acting = acting;
+  constructor(context: QueryContext, executeAsPrefix?: string) {
+    this.#context = context;
+    this.#executeAsPrefix = executeAsPrefix;
   }
 
   /**
-   * Runs one or several statements; for another user only one.
+   * Runs one or more SQL statements, with `params` as the values of `$1`, `$2`, … When impersonating a user, it accepts
+   * only one statement.
    *
    * @example
    * ```ts
@@ -62,13 +65,17 @@ export class Queries {
     params?: readonly unknown[],
     options?: QueryOptions,
   ): Promise<QueryAnswer> {
-    await loadCore(this.#route.platform.loadModule);
-    return this.#send(this.#enclosed(sql), params, this.#withId(options));
+    await loadCore(this.#context.platform.loadModule);
+    return this.#send(
+      this.#wrapForUser(sql),
+      params,
+      this.#withRequestId(options),
+    );
   }
 
   /**
-   * Runs statements as one: all of their writes happen, or none. The answer has one result for each. An error numbers the
-   * statements from 1, in the order given.
+   * Runs statements atomically, in one request. The response has one result per statement. Error messages number the
+   * statements from 1.
    *
    * @example
    * ```ts
@@ -82,14 +89,14 @@ export class Queries {
     statements: readonly TransactionStatement[],
     options?: QueryOptions,
   ): Promise<QueryAnswer> {
-    await loadCore(this.#route.platform.loadModule);
+    await loadCore(this.#context.platform.loadModule);
     const { sql, params } = inTransaction(statements, (one) =>
-      this.#enclosed(one),
+      this.#wrapForUser(one),
     );
     const { results, took, rows } = await this.#send(
       sql,
       params,
-      this.#withId(options),
+      this.#withRequestId(options),
     ).catch((error) => {
       throw withoutBegin(error, statements.length);
     });
@@ -101,7 +108,7 @@ export class Queries {
     };
   }
 
-  /** The first row of a query, if there is one. */
+  /** Runs a query and returns its first row, or `undefined` if there are no rows. */
   async queryOne<T = Row>(
     sql: string,
     params?: readonly unknown[],
@@ -110,7 +117,7 @@ export class Queries {
     return (await this.query(sql, params, options)).rows<T>()[0];
   }
 
-  /** Inserts rows, given as objects, and returns them as they are stored. */
+  /** Inserts one or more rows and returns them as stored. A missing or `undefined` column gets its default. */
   async insert<T = Row>(
     table: string,
     rows: object | readonly object[],
@@ -120,7 +127,10 @@ export class Queries {
     return (await this.query(sql, params, options)).rows<T>();
   }
 
-  /** Sets columns of the rows that have these values, and returns how many there were. */
+  /**
+   * Updates the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
+   * Columns that are `undefined` in `set` are left unchanged.
+   */
   async update(
     table: string,
     where: object,
@@ -131,7 +141,9 @@ export class Queries {
     return count(await this.query(sql, params, options));
   }
 
-  /** Deletes the rows that have these values, and returns how many there were. */
+  /**
+   * Deletes the rows whose columns equal the values in `where`, and returns their number. `where` must not be empty.
+   */
   async delete(
     table: string,
     where: object,
@@ -142,12 +154,13 @@ export class Queries {
   }
 
   /**
-   * Writes a text into a column while its pieces come, as the tokens of a language model do, and returns it. Each write sets
-   * all of the text so far, and takes all pieces that came since the one before. Fails with `NOT_FOUND` if no row has these values.
+   * Streams text, such as the tokens of a language model, into a column and returns the complete text. Chunks are
+   * batched, and each write sets the column to all text received so far. Rejects with `NOT_FOUND` if no row matches
+   * `where`.
    *
    * @example
    * ```ts
-   * async function answer(user: string, id: bigint, tokens: AsyncIterable<string>) {
+   * async function reply(user: string, id: bigint, tokens: AsyncIterable<string>) {
    *   await client.as(user).streamInto("chat.messages", { id }, "body", tokens);
    * }
    * ```
@@ -159,13 +172,15 @@ export class Queries {
     pieces: AsyncIterable<string> | Iterable<string>,
     options: PiecesOptions = {},
   ): Promise<string> {
-    await loadCore(this.#route.platform.loadModule);
+    await loadCore(this.#context.platform.loadModule);
     const write = async (text: string) => {
       const { sql, params } = updateSet(table, where as Row, {
         [column]: text,
       });
-      // Twice does no harm, so it needs no request id.
-      if (count(await this.#send(this.#enclosed(sql), params, options)) === 0)
+      // This write is idempotent, so it needs no request id.
+      if (
+        count(await this.#send(this.#wrapForUser(sql), params, options)) === 0
+      )
         throw new KalamError({
           code: "NOT_FOUND",
           message: `${table} has no such row`,
@@ -174,18 +189,21 @@ export class Queries {
     return writePieces(pieces, write, options);
   }
 
-  #enclosed(sql: string): string {
-    if (!this.#acting) return sql;
+  #wrapForUser(sql: string): string {
+    if (!this.#executeAsPrefix) return sql;
     const statement = enclosable(sql);
-    // What leaves the parentheses would run for the caller.
+    // SQL that escaped the parentheses would run with the caller's own permissions.
     if (statement === undefined)
-      throw invalid("only one whole statement runs for another user");
-    return `${this.#acting} (${statement})`;
+      throw invalid("impersonation requires one complete statement");
+    return `${this.#executeAsPrefix} (${statement})`;
   }
 
-  /** The server keeps the answer to an id for a day, and syncs also a STREAM table for it. A service spares it that where it can. */
-  #withId(options: QueryOptions = {}): QueryOptions {
-    return this.#acting && !this.#route.platform.repeatsPosts
+  /**
+   * Adds a default request id, except for impersonated calls on platforms that never resend requests. Ids have a cost:
+   * the server stores the response for a day, and fsyncs even for a STREAM table.
+   */
+  #withRequestId(options: QueryOptions = {}): QueryOptions {
+    return this.#executeAsPrefix && !this.#context.platform.resendsPosts
       ? options
       : { ...options, requestId: options.requestId ?? newRequestId() };
   }
@@ -195,12 +213,12 @@ export class Queries {
     params: readonly unknown[] | undefined,
     options: QueryOptions,
   ): Promise<QueryAnswer> {
-    const { http, tokens, values } = this.#route;
-    const namespace = options.namespace ?? this.#route.namespace;
+    const { http, tokens, values } = this.#context;
+    const namespace = options.namespace ?? this.#context.namespace;
     const request =
       namespace === undefined ? options : { ...options, namespace };
     const envelope = await runQuery(http, tokens, sql, params, request);
-    this.#route.onSuccess();
+    this.#context.onSuccess();
     const { results, took } = envelope;
     return {
       results,
@@ -217,6 +235,6 @@ export class Queries {
   }
 }
 
-function count(answer: QueryAnswer): number {
-  return answer.results.at(-1)?.row_count ?? 0;
+function count(response: QueryAnswer): number {
+  return response.results.at(-1)?.row_count ?? 0;
 }

@@ -4,14 +4,14 @@ import type { Envelope, Http } from "./http.js";
 import type { QueryOptions } from "./types.js";
 import { toCells } from "./values.js";
 
-/** Codes that say the token is to blame, and that the statement was not executed. */
+/** Error codes that mean that the token was rejected and the statement was not executed. */
 const TOKEN_CODES = new Set([
   "TOKEN_EXPIRED",
   "INVALID_SIGNATURE",
   "INVALID_CREDENTIALS",
 ]);
 
-/** Runs statements over HTTP. A token that was refused is renewed once. */
+/** Runs statements over HTTP. If the token is rejected, it gets a new token and retries once. */
 export async function runQuery(
   http: Http,
   tokens: TokenSource,

@@ -1,3 +1,4 @@
+// The `kalam-link/react` entry point: a context provider and hooks.
 import type {
   KalamClient,
   KalamError,
@@ -28,7 +29,7 @@ export type { LiveListOptions, LiveListState };
 const Client = createContext<KalamClient | undefined>(undefined);
 
 /**
- * Gives a client to the hooks below it.
+ * Provides a client to the hooks in its subtree.
  *
  * @example
  * ```tsx
@@ -41,14 +42,14 @@ export function KalamProvider(props: {
   client: KalamClient;
   children?: ReactNode;
 }) {
-  // React 18 has no shorter form.
+  // React 18 requires `.Provider`.
   return (
     <Client.Provider value={props.client}>{props.children}</Client.Provider>
   );
 }
 
 /**
- * The client of the nearest {@link KalamProvider}.
+ * Returns the client of the nearest {@link KalamProvider}. Throws if there is none.
  *
  * @example
  * ```tsx
@@ -59,11 +60,11 @@ export function KalamProvider(props: {
 export function useKalam(): KalamClient {
   const client = useContext(Client);
   if (client) return client;
-  throw new Error("there is no KalamProvider around this component");
+  throw new Error("this component is not inside a KalamProvider");
 }
 
 /**
- * What {@link useLiveQuery} gives.
+ * The return value of {@link useLiveQuery}.
  *
  * @example
  * ```ts
@@ -77,7 +78,7 @@ export interface LiveQueryState<T> {
 }
 
 /**
- * What {@link useLiveQuery} shows while its status is `loading`.
+ * Options that choose the rows that {@link useLiveQuery} returns while its status is `loading`.
  *
  * @example
  * ```ts
@@ -85,9 +86,12 @@ export interface LiveQueryState<T> {
  * ```
  */
 export interface LiveQueryOptions<T> {
-  /** On a server, during hydration, and until the first load is complete. */
+  /** The rows to return during server rendering and hydration, and until the initial snapshot is complete. */
   initialRows?: readonly T[];
-  /** Whether the rows of the query before stay while a changed one loads (yes). Those of another client never do. */
+  /**
+   * Whether to keep the previous rows while a changed query loads. Defaults to true. Rows from a different client are
+   * never kept.
+   */
   keepPrevious?: boolean;
 }
 
@@ -98,7 +102,7 @@ const LOADING: LiveQueryState<never> = {
 };
 
 /**
- * The rows of a query, kept up to date while the component is there.
+ * Returns the rows of a live query and re-renders when they change. The query is closed on unmount.
  *
  * @example
  * ```tsx
@@ -126,7 +130,7 @@ export function useLiveQuery<T = Row>(
     store: LiveStore<T>;
     rows: readonly T[];
   }>(undefined);
-  // A query that loads a second time does so for another user, who must not see the rows of before.
+  // If the same query is loading again, the user has changed and must not see the previous user's rows.
   const isFirstLoad =
     state.status === "loading" && shown.current?.store !== store;
   useEffect(() => {
@@ -141,7 +145,7 @@ export function useLiveQuery<T = Row>(
 }
 
 /**
- * The first page of a long list, and more with each `loadMore`. All that is loaded stays live.
+ * Returns a paginated live list for infinite scroll. `loadMore` adds a page, and all loaded pages stay live.
  *
  * @example
  * ```tsx
@@ -155,44 +159,44 @@ export function useLiveList<T = Row>(
 ): LiveListState<T> {
   const client = useKalam();
   const text = JSON.stringify({ ...options, params: toParams(options.params) });
-  // biome-ignore lint/correctness/useExhaustiveDependencies: the text says what the options are.
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `text` is the serialized options.
   const list = useMemo(() => new LiveList(client, options), [client, text]);
   return useSyncExternalStore(list.subscribe, list.state, list.state);
 }
 
-/** A live query that lives while somebody looks at it. */
+/** An external store that keeps a live query open while it has subscribers. */
 class LiveStore<T> {
   readonly #open: () => LiveQuery<T>;
   #query: LiveQuery<T> | undefined;
   #state: LiveQueryState<T> = LOADING;
-  #watchers = 0;
+  #subscribers = 0;
 
   constructor(open: () => LiveQuery<T>) {
     this.#open = open;
   }
 
-  readonly subscribe = (told: () => void): (() => void) => {
-    this.#watchers += 1;
+  readonly subscribe = (listener: () => void): (() => void) => {
+    this.#subscribers += 1;
     this.#query ??= this.#open();
     const query = this.#query;
     const end = query.onRows((rows, status) => {
-      // The rows of before are better than a part of the new ones.
+      // Keep the previous rows instead of showing a partial snapshot.
       if (status === "loading" && this.#state.status === "catching_up") return;
       this.#state = { rows, status, error: query.error };
-      told();
+      listener();
     });
     return () => {
       end();
-      this.#watchers -= 1;
-      if (this.#watchers > 0) return;
+      this.#subscribers -= 1;
+      if (this.#subscribers > 0) return;
       query.close();
       this.#query = undefined;
-      this.#age();
+      this.#markStale();
     };
   };
 
-  /** React may come back, after a hidden Activity for one: the rows are then those of before. */
-  #age(): void {
+  /** Marks the rows as stale. React may subscribe again, for example when a hidden Activity is shown. */
+  #markStale(): void {
     const { rows, status } = this.#state;
     const isComplete = status !== "loading" && status !== "failed";
     this.#state = isComplete
@@ -202,12 +206,12 @@ class LiveStore<T> {
 
   readonly state = (): LiveQueryState<T> => this.#state;
 
-  /** On a server nothing is live. */
+  /** The state for server rendering, where no live query runs. */
   readonly loading = (): LiveQueryState<T> => LOADING;
 }
 
 /**
- * What {@link useQuery} gives.
+ * The return value of {@link useQuery}.
  *
  * @example
  * ```ts
@@ -218,21 +222,21 @@ export interface QueryState<T> {
   rows: readonly T[];
   isLoading: boolean;
   error: KalamError | undefined;
-  /** Runs it again. */
+  /** Runs the query again. */
   refetch: () => void;
 }
 
-/** What a query gave last, and which one it was: the rows of another are not shown for it. */
-interface Answered<T> extends Omit<QueryState<T>, "refetch"> {
+/** The latest result together with its query, so that it is never shown for a different query. */
+interface SettledQuery<T> extends Omit<QueryState<T>, "refetch"> {
   client: KalamClient;
   sql: string;
   params: readonly unknown[];
 }
 
-const UNANSWERED = { rows: [], isLoading: true, error: undefined };
+const PENDING = { rows: [], isLoading: true, error: undefined };
 
 /**
- * The rows of a query, once.
+ * Runs a query on mount and whenever `sql` or `params` changes. The rows are not live.
  *
  * @example
  * ```tsx
@@ -246,8 +250,8 @@ export function useQuery<T = Row>(
   const client = useKalam();
   const stable = useStable(params);
   const [run, setRun] = useState(0);
-  const [state, setState] = useState<Answered<T>>();
-  // biome-ignore lint/correctness/useExhaustiveDependencies: a new run is a reason to run.
+  const [state, setState] = useState<SettledQuery<T>>();
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `refetch` changes `run` to rerun the effect.
   useEffect(() => {
     const abort = new AbortController();
     const settle = (rows: readonly T[], error?: KalamError) => {
@@ -256,20 +260,20 @@ export function useQuery<T = Row>(
     };
     setState((before) => before && { ...before, isLoading: true });
     client.query(sql, stable, { signal: abort.signal }).then(
-      (answer) => settle(answer.rows<T>()),
-      // Whatever a query fails with that nobody aborted is a KalamError.
+      (response) => settle(response.rows<T>()),
+      // A query that was not aborted always fails with a KalamError.
       (error: unknown) => settle([], error as KalamError),
     );
     return () => abort.abort();
   }, [client, sql, stable, run]);
   const refetch = useCallback(() => setRun((before) => before + 1), []);
-  const isOfThis =
+  const isCurrent =
     state?.client === client && state.sql === sql && state.params === stable;
-  const { rows, isLoading, error } = isOfThis ? state : UNANSWERED;
+  const { rows, isLoading, error } = isCurrent ? state : PENDING;
   return { rows, isLoading, error, refetch };
 }
 
-/** The same array as long as its values are the same on the wire: who calls a hook writes a new one each time. */
+/** Returns the same array while its serialized values are unchanged. Callers pass a new array on every render. */
 function useStable(params: readonly unknown[]): readonly unknown[] {
   const text = toParams(params);
   const kept = useRef({ text, params });

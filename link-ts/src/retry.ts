@@ -4,8 +4,11 @@ import { newRequestId } from "./request-id.js";
 const DELAY_FIRST_MS = 500;
 const DELAY_MAX_MS = 30_000;
 
-/** Sends a write until the server has stored it, once, or refused it for good. A new connection ends each delay. */
-export async function writePatiently(
+/**
+ * Retries a write under one request id until it succeeds or fails with an error that is not retryable. A reconnect cuts
+ * the current delay short.
+ */
+export async function writeWithRetry(
   client: KalamClient,
   sql: string,
   params: readonly unknown[],
@@ -24,11 +27,11 @@ export async function writePatiently(
     await new Promise<void>((resolve) => {
       const wake = () => {
         clearTimeout(timer);
-        ignore();
+        removeListener();
         resolve();
       };
       const timer = setTimeout(wake, delay);
-      const ignore = client.onConnect(wake);
+      const removeListener = client.onConnect(wake);
     });
   }
 }

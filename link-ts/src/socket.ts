@@ -1,27 +1,27 @@
 import type { SocketConstructor } from "./host.js";
 import type { SocketLike } from "./types.js";
 
-/** Who hears what becomes of a socket. */
+/** The callbacks for the events of a socket. */
 export interface SocketListener {
   opened: () => void;
   text: (text: string) => void;
-  /** It was open. */
+  /** Called when a socket that was open has closed. */
   closed: (code: number, reason: string) => void;
-  /** It never opened. */
+  /** Called when the socket could not be opened. */
   failed: (message: string) => void;
 }
 
-/** A server waits 3 s for credentials, which take a moment too. */
+/** The maximum age of an unclaimed socket. The server waits 3 s for credentials, and fetching them takes time too. */
 const IDLE_MS_MAX = 1_000;
 
-/** A socket that may be opened before anybody listens: what happened until then is told then. */
+/** A WebSocket that can be opened before it has a listener. Earlier events are buffered and replayed. */
 export class Socket {
   readonly #url: string;
-  readonly #begun = performance.now();
+  readonly #createdAt = performance.now();
   readonly #socket: SocketLike | undefined;
-  readonly #missed: ((listener: SocketListener) => void)[] = [];
+  readonly #buffered: ((listener: SocketListener) => void)[] = [];
   #listener: SocketListener | undefined;
-  #isTaken = false;
+  #isClaimed = false;
   #state: "opening" | "open" | "failed" | "closed" | "left" = "opening";
 
   constructor(url: string, type: SocketConstructor) {
@@ -29,20 +29,20 @@ export class Socket {
     try {
       this.#socket = new type(url);
     } catch (error) {
-      // A malformed address, or a page that may not open such a socket.
+      // The URL is malformed, or the page is not allowed to open this socket.
       this.#fail(String(error));
       return;
     }
     this.#socket.onopen = () => {
       if (this.#state !== "opening") return;
       this.#state = "open";
-      this.#tell((listener) => listener.opened());
+      this.#emit((listener) => listener.opened());
     };
     this.#socket.onmessage = ({ data }) => {
       if (typeof data === "string")
-        this.#tell((listener) => listener.text(data));
+        this.#emit((listener) => listener.text(data));
     };
-    // `onclose` always follows, with what there is to know.
+    // `onclose` always follows and carries the available details.
     this.#socket.onerror = () => {};
     this.#socket.onclose = ({ code, reason }) => {
       if (this.#state === "open") this.#close(code, reason);
@@ -50,21 +50,21 @@ export class Socket {
     };
   }
 
-  /** Whether it can be the one for this address: nobody has it, and the server has time left for it. */
+  /** Returns whether this socket can be used for `url`: it is unclaimed and still has time to authenticate. */
   isFreeFor(url: string): boolean {
     const isOver = this.#state === "closed" || this.#state === "left";
-    const idleMs = performance.now() - this.#begun;
+    const idleMs = performance.now() - this.#createdAt;
     return (
-      url === this.#url && !this.#isTaken && !isOver && idleMs < IDLE_MS_MAX
+      url === this.#url && !this.#isClaimed && !isOver && idleMs < IDLE_MS_MAX
     );
   }
 
   listen(listener: SocketListener): void {
-    this.#isTaken = true;
-    // The core is still in the call that dials.
+    this.#isClaimed = true;
+    // Defer the replay, because the core's `dial` call is still on the stack.
     queueMicrotask(() => {
       this.#listener = listener;
-      for (const event of this.#missed.splice(0)) this.#tell(event);
+      for (const event of this.#buffered.splice(0)) this.#emit(event);
     });
   }
 
@@ -72,29 +72,29 @@ export class Socket {
     this.#socket?.send(text);
   }
 
-  /** Parts with the server; nothing is told any more. */
-  leave(code?: number, reason?: string): void {
+  /** Closes the socket and suppresses all further events. */
+  abandon(code?: number, reason?: string): void {
     this.#state = "left";
     try {
       this.#socket?.close(code, reason);
     } catch {
-      // It is given up in any case.
+      // The socket is being discarded anyway.
     }
   }
 
   #close(code: number, reason: string): void {
     this.#state = "closed";
-    this.#tell((listener) => listener.closed(code, reason));
+    this.#emit((listener) => listener.closed(code, reason));
   }
 
   #fail(message: string): void {
     this.#state = "failed";
-    this.#tell((listener) => listener.failed(message));
+    this.#emit((listener) => listener.failed(message));
   }
 
-  #tell(event: (listener: SocketListener) => void): void {
+  #emit(event: (listener: SocketListener) => void): void {
     if (this.#state === "left") return;
     if (this.#listener) event(this.#listener);
-    else this.#missed.push(event);
+    else this.#buffered.push(event);
   }
 }

@@ -1,3 +1,4 @@
+// Builds INSERT, UPDATE and DELETE statements from objects, and validates and quotes names.
 import { KalamError } from "./errors.js";
 import type { Row } from "./types.js";
 
@@ -7,11 +8,11 @@ export interface Statement {
   params: unknown[];
 }
 
-/** `chat.messages`; each part may be quoted. */
+/** Matches a table name such as `chat.messages`. Each part may be quoted. */
 const TABLE =
   /^("[^"]+"|[\p{L}_][\p{L}\p{N}_$]*)(\.("[^"]+"|[\p{L}_][\p{L}\p{N}_$]*))?$/u;
 
-/** A column that a row lacks, or has as `undefined`, gets its default. */
+/** Builds an INSERT. A column that is missing from a row, or `undefined`, gets its default. */
 export function insertInto(table: string, rows: Row[]): Statement {
   const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))];
   if (columns.length === 0) throw invalid("there is nothing to insert");
@@ -27,12 +28,12 @@ export function insertInto(table: string, rows: Row[]): Statement {
   });
   const names = columns.map(quoted).join(", ");
   return {
-    sql: `INSERT INTO ${named(table)} (${names}) VALUES ${tuples.join(", ")} RETURNING *`,
+    sql: `INSERT INTO ${checkTableName(table)} (${names}) VALUES ${tuples.join(", ")} RETURNING *`,
     params,
   };
 }
 
-/** A column that is `undefined` stays as it is. */
+/** Builds an UPDATE. A column that is `undefined` in `set` is left unchanged. */
 export function updateSet(table: string, where: Row, set: Row): Statement {
   const params: unknown[] = [];
   const pairs = Object.entries(set)
@@ -41,7 +42,7 @@ export function updateSet(table: string, where: Row, set: Row): Statement {
   if (pairs.length === 0) throw invalid("there is nothing to set");
   const filter = conditions(where, params);
   return {
-    sql: `UPDATE ${named(table)} SET ${pairs.join(", ")} WHERE ${filter}`,
+    sql: `UPDATE ${checkTableName(table)} SET ${pairs.join(", ")} WHERE ${filter}`,
     params,
   };
 }
@@ -49,14 +50,17 @@ export function updateSet(table: string, where: Row, set: Row): Statement {
 export function deleteFrom(table: string, where: Row): Statement {
   const params: unknown[] = [];
   const filter = conditions(where, params);
-  return { sql: `DELETE FROM ${named(table)} WHERE ${filter}`, params };
+  return {
+    sql: `DELETE FROM ${checkTableName(table)} WHERE ${filter}`,
+    params,
+  };
 }
 
-/** `a = $1 AND b IS NULL`; appends what `$1` stands for. */
+/** Builds a condition such as `a = $1 AND b IS NULL`, and appends its values to `params`. */
 export function conditions(where: Row, params: unknown[]): string {
   const entries = Object.entries(where);
-  // Every row is too much to say by leaving something out.
-  if (entries.length === 0) throw invalid("`where` names no column");
+  // An empty filter would match every row, which is too dangerous to allow by omission.
+  if (entries.length === 0) throw invalid("`where` has no columns");
   return entries
     .map(([name, value]) =>
       value === null
@@ -70,7 +74,7 @@ export function quoted(name: string): string {
   return `"${name.replaceAll('"', '""')}"`;
 }
 
-/** The name with its namespace, which the SQL of something live has to name. */
+/** Prefixes an unqualified table name with the namespace. SQL sent over the WebSocket needs qualified names. */
 export function qualified(
   table: string,
   namespace: string | undefined,
@@ -80,9 +84,9 @@ export function qualified(
     : `${quoted(namespace)}.${table}`;
 }
 
-/** The name, if it is one. */
-export function named(table: string): string {
-  if (!TABLE.test(table)) throw invalid(`\`${table}\` is no name of a table`);
+/** Returns `table` if it is a valid table name, and throws otherwise. */
+export function checkTableName(table: string): string {
+  if (!TABLE.test(table)) throw invalid(`\`${table}\` is not a table name`);
   return table;
 }
 

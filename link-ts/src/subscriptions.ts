@@ -1,3 +1,4 @@
+// Tracks a client's subscriptions and live queries, and routes the core's events to them.
 import { type SubscriptionCoreEvent, withNamespace } from "./core.js";
 import { guarded, KalamError } from "./errors.js";
 import type { Host } from "./host.js";
@@ -17,29 +18,30 @@ import {
   type ValueOptions,
 } from "./values.js";
 
-/** What subscriptions need of their client. */
+/** The parts of the client that subscriptions use. */
 export interface SubscriptionsOwner {
   values: ValueOptions;
   namespace: string | undefined;
-  /** Calls now, or as soon as there is a host. */
+  /** Calls `use` as soon as the core is loaded. */
   withHost(use: (host: Host) => void): void;
   host(): Host | undefined;
-  /** There is one less. */
+  /** Called after a subscription has been removed. */
   onEnded(): void;
 }
 
+/** A registered subscription or live query. */
 interface Entry {
   info: Omit<SubscriptionInfo, "lastSeqId">;
-  take(event: SubscriptionCoreEvent, json: string): void;
-  /** Why the client has given up; none once it has found the server after all. */
+  handleEvent(event: SubscriptionCoreEvent, json: string): void;
+  /** Sets the error that made the client give up, or clears it after a reconnect. */
   setFailure(error: KalamError | undefined): void;
-  /** Why nothing comes before the application connects. */
+  /** Reports an error that pauses the subscription until the client is connected again. */
   setStopped(error: KalamError): void;
-  /** Whether somebody waits for its first rows. */
+  /** Returns whether the initial snapshot is still pending. */
   isLoading(): boolean;
-  /** Tells whoever reads it that nothing more will come. */
+  /** Notifies the reader that no more events will arrive. */
   close(): void;
-  /** Stops listening to its signal. */
+  /** Removes the abort listener. */
   release(): void;
 }
 
@@ -53,7 +55,7 @@ export class Subscriptions {
     this.#owner = owner;
   }
 
-  /** Begins one whose events are wanted. `close` is called when the application ends it. */
+  /** Starts an event subscription and returns its id. `close` is called when the application unsubscribes. */
   async events<T>(
     sql: string,
     callback: (event: SubscriptionEvent<T>) => void,
@@ -63,18 +65,18 @@ export class Subscriptions {
     options.signal?.throwIfAborted();
     const params = toParams(options.params);
     const reader = new EventReader<T>(this.#owner.values);
-    const entry = this.#enter(sql, options.signal, {
-      take: (event, json) => {
-        const told = reader.read(event, json);
-        if (told) guarded(() => callback(told));
+    const entry = this.#register(sql, options.signal, {
+      handleEvent: (event, json) => {
+        const converted = reader.read(event, json);
+        if (converted) guarded(() => callback(converted));
       },
       setFailure: (error) => {
         if (!error) return;
-        // It is told to be over: the next connection must not begin it again.
+        // The callback receives a final error, so the next connection must not restart the subscription.
         this.end(entry.id);
-        guarded(() => callback(ending(entry.id, error)));
+        guarded(() => callback(errorEvent(entry.id, error)));
       },
-      // It is not over, and its callback has no other word for that than `offline`.
+      // The subscription is only paused, which the `offline` event has already reported.
       setStopped: () => {},
       isLoading: () => false,
       close,
@@ -94,16 +96,16 @@ export class Subscriptions {
     return entry.id;
   }
 
-  /** Begins one whose rows are wanted. */
+  /** Starts a live query. */
   live<T>(
     sql: string,
     params: readonly unknown[] | undefined,
     options: LiveOptions,
   ): LiveQuery<T> {
     const cells = toParams(params);
-    const entry = this.#enter(sql, options.signal, {
-      take: (event, json) => {
-        query.take(event, json);
+    const entry = this.#register(sql, options.signal, {
+      handleEvent: (event, json) => {
+        query.handleEvent(event, json);
         if (event.type === "resync")
           guarded(() => options.onResync?.(event.reason));
       },
@@ -133,14 +135,14 @@ export class Subscriptions {
   }
 
   end(id: string): void {
-    const entry = this.#forget(id);
+    const entry = this.#unregister(id);
     if (!entry) return;
     this.#owner.host()?.run((link) => link.unsubscribe(id));
     entry.close();
     this.#owner.onEnded();
   }
 
-  #forget(id: string): Entry | undefined {
+  #unregister(id: string): Entry | undefined {
     const entry = this.#entries.get(id);
     entry?.release();
     this.#entries.delete(id);
@@ -159,7 +161,7 @@ export class Subscriptions {
     }));
   }
 
-  names(table: string): boolean {
+  selectsFrom(table: string): boolean {
     const plain = (text: string) => text.toLowerCase().replaceAll('"', "");
     return [...this.#entries.values()].some(({ info }) => {
       const sql = plain(info.sql);
@@ -172,41 +174,41 @@ export class Subscriptions {
     });
   }
 
-  /** Passes on what the core says. */
-  take(event: SubscriptionCoreEvent, json: string): void {
+  /** Routes an event from the core to its subscription. */
+  handleEvent(event: SubscriptionCoreEvent, json: string): void {
     const entry = this.#entries.get(event.id);
     if (!entry) return;
-    entry.take(event, json);
-    if (event.type !== "ended" || !this.#forget(event.id)) return;
-    // The core keeps the rows of one that the server ended until it is told this.
+    entry.handleEvent(event, json);
+    if (event.type !== "ended" || !this.#unregister(event.id)) return;
+    // When the server closes a subscription, the core keeps its rows until it is unsubscribed.
     this.#owner.host()?.run((link) => link.unsubscribe(event.id));
     this.#owner.onEnded();
   }
 
-  /** Says why the client has given up, or that it has found the server after all. Live queries are kept in either case. */
+  /** Reports that the client has given up, or clears the error after a reconnect. Live queries stay registered. */
   setFailure(error: KalamError | undefined): void {
-    // Who hears it may begin another.
+    // Iterate over a copy, because a listener may subscribe again.
     for (const entry of [...this.#entries.values()]) entry.setFailure(error);
   }
 
-  /** Says why nothing comes before the application connects. All of them are kept. */
+  /** Reports an error that lasts until the application calls `connect()`. All subscriptions stay registered. */
   setStopped(error: KalamError): void {
     for (const entry of [...this.#entries.values()]) entry.setStopped(error);
   }
 
-  /** Tells those who wait for first rows why none come. Rows that are there stay, as in any time without a network. */
+  /** Fails the live queries that are still loading. The others keep their rows, as they do while offline. */
   failLoading(error: KalamError): void {
     for (const entry of [...this.#entries.values()])
       if (entry.isLoading()) entry.setStopped(error);
   }
 
-  /** The core is gone, and with it all of them. */
-  lose(error: KalamError): void {
+  /** Fails and removes all subscriptions after the core has crashed. */
+  failAll(error: KalamError): void {
     for (const id of [...this.#entries.keys()])
-      this.#forget(id)?.setFailure(error);
+      this.#unregister(id)?.setFailure(error);
   }
 
-  #enter(
+  #register(
     sql: string,
     signal: AbortSignal | undefined,
     handlers: Omit<Entry, "info" | "release">,
@@ -225,21 +227,21 @@ export class Subscriptions {
     return entry;
   }
 
-  #begin(entry: { id: string }, tell: (host: Host) => void): void {
+  #begin(entry: { id: string }, start: (host: Host) => void): void {
     this.#owner.withHost((host) => {
-      // It may have ended before there was a host.
-      if (this.#entries.has(entry.id)) tell(host);
+      // The subscription may have been closed while the core was loading.
+      if (this.#entries.has(entry.id)) start(host);
     });
   }
 }
 
-/** The event that ends a subscription. */
-function ending(subscription_id: string, error: KalamError) {
+/** Builds the final `error` event of a subscription. */
+function errorEvent(subscription_id: string, error: KalamError) {
   const { code, message } = error;
   return { type: "error", subscription_id, code, message, error } as const;
 }
 
-/** Turns what the core says into events with values. */
+/** A converter from core events to public events with JavaScript values. */
 class EventReader<T> {
   readonly #values: ValueOptions;
   #rows: RowReader;
@@ -283,7 +285,7 @@ class EventReader<T> {
       case "resync":
         return { type: event.type, subscription_id, reason: event.reason };
       case "ended":
-        return ending(subscription_id, new KalamError(event));
+        return errorEvent(subscription_id, new KalamError(event));
       case "rows":
         return undefined;
       default:

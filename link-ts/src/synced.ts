@@ -1,37 +1,39 @@
+// Tracks the rows that a TanStack DB collection has received, so that an optimistic write can wait for its stored row.
 import type { LiveEdit } from "./live.js";
 import type { LiveStatus, Row } from "./types.js";
 
-/** What a store of rows by key has to do. */
+/** A change to apply to a store of rows that is indexed by key. */
 export interface KeyedChange<T> {
   type: "insert" | "update" | "delete";
   value: T;
 }
 
+/** An optimistic write that waits for the live query to reflect it. */
 interface Waiter {
   key: string | number;
-  /** Whether the server has stored what it waits for. */
+  /** Whether the server has confirmed the write. */
   isStored: boolean;
   timer: ReturnType<typeof setTimeout> | undefined;
-  isOver(): boolean;
+  isDone(): boolean;
   resolve(): void;
 }
 
-/** How long a stored row may take to arrive while the rows are live, in ms. */
+/** The time to wait for a stored row while the query is live, in milliseconds. */
 export const ARRIVAL_MAX_MS = 10_000;
 
-/** Which version of which row has come from the server, and who waits for one. */
-export class Synced<T extends Row> {
+/** The latest version of each row received from the server, and the writes that wait for a version. */
+export class SyncedRows<T extends Row> {
   readonly #keyOf: (row: T) => string | number;
   readonly #rows = new Map<string | number, T>();
   readonly #waiters = new Set<Waiter>();
-  /** Whether more is on its way once there is a connection: nobody's time runs until then. */
+  /** Whether the live query is loading, offline or catching up. Timeouts are suspended meanwhile. */
   #isBehind = false;
 
   constructor(keyOf: (row: T) => string | number) {
     this.#keyOf = keyOf;
   }
 
-  /** Follows edits of an array, and returns what they are by key: each key once. */
+  /** Applies positional edits and returns them as keyed changes, at most one per key. */
   take(edits: readonly LiveEdit<T>[]): KeyedChange<T>[] {
     const touched = new Map<string | number, T | undefined>();
     for (const edit of edits) {
@@ -50,46 +52,46 @@ export class Synced<T extends Row> {
     const old = this.#rows.get(key);
     if (row === undefined) {
       this.#rows.delete(key);
-      this.forgo(key);
+      this.stopWaiting(key);
       return old && { type: "delete", value: old };
     }
     this.#rows.set(key, row);
     return { type: old ? "update" : "insert", value: row };
   }
 
-  /** Whether a version of the row is there that is not older. */
+  /** Returns whether this version of the row, or a newer one, has been received. */
   has(key: string | number, version: Row): boolean {
     const row = this.#rows.get(key);
     return row !== undefined && seqOf(row) >= seqOf(version);
   }
 
-  /** Resolves when a version that is not older has come, or the row has gone, or neither happens in time. */
+  /** Resolves when this version or a newer one arrives, when the row is removed, or after the timeout. */
   arrival(key: string | number, version: Row): Promise<void> {
     const stored = Promise.resolve();
     return this.#wait(key, stored, () => this.has(key, version));
   }
 
-  /** Resolves when the row that is there is gone, or stays for too long after the server has answered. */
-  gone(key: string | number, answer: Promise<unknown>): Promise<void> {
-    return this.#wait(key, answer, () => !this.#rows.has(key));
+  /** Resolves when the row is removed, or after a timeout that starts with the server's response. */
+  gone(key: string | number, response: Promise<unknown>): Promise<void> {
+    return this.#wait(key, response, () => !this.#rows.has(key));
   }
 
-  /** Nobody need wait for this row. */
-  forgo(key: string | number): void {
+  /** Resolves all waiters for this row. */
+  stopWaiting(key: string | number): void {
     for (const waiter of this.#waiters)
       if (waiter.key === key) waiter.resolve();
   }
 
-  /** Lets those go on whose rows have come. */
+  /** Resolves the waiters whose rows have arrived, and suspends or restarts the timeouts according to `status`. */
   wake(status: LiveStatus): void {
-    for (const waiter of this.#waiters) if (waiter.isOver()) waiter.resolve();
+    for (const waiter of this.#waiters) if (waiter.isDone()) waiter.resolve();
     const isBehind = status !== "live" && status !== "failed";
     if (isBehind === this.#isBehind) return;
     this.#isBehind = isBehind;
-    for (const waiter of this.#waiters) this.#limit(waiter);
+    for (const waiter of this.#waiters) this.#resetTimeout(waiter);
   }
 
-  /** Nothing comes any more. */
+  /** Forgets all rows and resolves all waiters. */
   clear(): void {
     this.#rows.clear();
     for (const waiter of this.#waiters) waiter.resolve();
@@ -98,15 +100,15 @@ export class Synced<T extends Row> {
   #wait(
     key: string | number,
     stored: Promise<unknown>,
-    isOver: () => boolean,
+    isDone: () => boolean,
   ): Promise<void> {
-    if (isOver()) return Promise.resolve();
+    if (isDone()) return Promise.resolve();
     return new Promise((done) => {
       const waiter: Waiter = {
         key,
         isStored: false,
         timer: undefined,
-        isOver,
+        isDone,
         resolve: () => {
           clearTimeout(waiter.timer);
           this.#waiters.delete(waiter);
@@ -116,19 +118,19 @@ export class Synced<T extends Row> {
       this.#waiters.add(waiter);
       stored.then(() => {
         waiter.isStored = true;
-        this.#limit(waiter);
+        this.#resetTimeout(waiter);
       }, waiter.resolve);
     });
   }
 
-  #limit(waiter: Waiter): void {
+  #resetTimeout(waiter: Waiter): void {
     clearTimeout(waiter.timer);
     if (waiter.isStored && !this.#isBehind && this.#waiters.has(waiter))
       waiter.timer = setTimeout(waiter.resolve, ARRIVAL_MAX_MS);
   }
 }
 
-/** Stays below 2^53. */
+/** Returns the row's sequence number, which is always below 2^53. */
 function seqOf(row: Row): number {
   return Number(row._seq);
 }

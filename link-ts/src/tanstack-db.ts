@@ -1,4 +1,4 @@
-// A collection of TanStack DB: filled by a live query, written optimistically.
+// The `kalam-link/tanstack-db` entry point: a TanStack DB collection with live reads and optimistic updates.
 import type {
   BaseCollectionConfig,
   CollectionConfig,
@@ -9,20 +9,21 @@ import type {
 } from "@tanstack/db";
 import { type KalamClient, KalamError, type Row } from "kalam-link";
 import { newRequestId } from "./request-id.js";
-import { writePatiently } from "./retry.js";
+import { writeWithRetry } from "./retry.js";
 import {
   conditions,
   insertInto,
   invalid,
-  named,
+  checkTableName,
   qualified,
   updateSet,
 } from "./statements.js";
-import { Synced } from "./synced.js";
-import { Turns } from "./turns.js";
+import { SyncedRows } from "./synced.js";
+import { RowWriteQueue } from "./turns.js";
 
 /**
- * What a row is known by: the key's value, BIGINT as text, `Date` as in JSON; several columns as a JSON array of them.
+ * The key of a row in a collection. It is the primary key value, with a BIGINT as a string and a `Date` as an ISO 8601
+ * string. A composite key is a JSON array of strings.
  *
  * @example
  * ```ts
@@ -32,7 +33,8 @@ import { Turns } from "./turns.js";
 export type RowKey = string | number;
 
 /**
- * Settings of a collection; those of TanStack DB besides (`gcTime`, `startSync`, `compare`, …).
+ * Options for {@link kalamCollectionOptions}. TanStack DB's own options, such as `gcTime`, `startSync` and `compare`,
+ * are passed through.
  *
  * @example
  * ```ts
@@ -45,27 +47,30 @@ export interface KalamCollectionConfig<T extends object>
     "getKey" | "onInsert" | "onUpdate" | "onDelete" | "schema" | "syncMode"
   > {
   client: KalamClient;
-  /** Name of the table; its namespace is that of the client, unless the name has one. */
+  /** The table name. An unqualified name uses the client's namespace. */
   table: string;
   /**
-   * Column of the primary key, or its columns in order. The key of a `Date` ends with its milliseconds: if rows differ only
-   * in microseconds, give the client `timestamps: "string"`.
+   * The primary key column, or the columns of a composite key in order.
+   *
+   * A `Date` key has millisecond precision. If keys differ only in microseconds, create the client with
+   * `timestamps: "string"`.
    */
   key: (keyof T & string) | readonly (keyof T & string)[];
-  /** Which rows, as after WHERE; all, if not given. */
+  /** A SQL condition, without the WHERE keyword. By default, the collection has all rows. */
   where?: string;
-  /** Values of `$1`, `$2`, … in `where`. */
+  /** The values of `$1`, `$2`, … in `where`. */
   params?: readonly unknown[];
 }
 
 /**
- * Options for `createCollection` of TanStack DB: the rows of a table, or those that `where` chooses, kept up to date
- * by one live query. What is inserted, updated or deleted shows at once, and stays until the stored row has arrived;
- * what the server refuses is rolled back. While it cannot be reached, writes wait in memory.
+ * Returns options for TanStack DB's `createCollection`. One live query keeps the collection in sync with the table, or
+ * with the rows that match `where`.
  *
- * Rows that are inserted or deleted together are one statement, so all of them are stored or none. Rows that are
- * updated together are written one after another. What is done to one row takes effect in the order in which it was
- * done; if the server refuses to insert it, what was done to it since is rolled back too.
+ * Writes are optimistic: they are visible immediately, and are rolled back if the server rejects them. While the server
+ * is unreachable, they are queued in memory.
+ *
+ * A batch of inserts or deletes is one atomic statement. A batch of updates is written row by row. Writes to the same
+ * row are applied in order. If an insert is rejected, later writes to that row are rolled back too.
  *
  * A row may be inserted without its key if the column has a default. It has a temporary key until the stored row
  * replaces it, and cannot be updated or deleted before then.
@@ -96,7 +101,7 @@ export function kalamCollectionOptions<T extends object>(
   };
 }
 
-/** Keeps the collection equal to the rows of a live query, until the function that it returns is called. */
+/** Syncs the collection from a live query until the returned function is called. */
 function follow<T extends object>(
   sync: Parameters<SyncConfig<T, RowKey>["sync"]>[0],
   writer: Writer<T>,
@@ -120,23 +125,26 @@ function follow<T extends object>(
   };
 }
 
-/** Writes what the collection changed, and waits until it comes back. */
+/** The mutation handlers of a collection. Each sends a write and waits until the live query reflects it. */
 class Writer<T extends object> {
   readonly client: KalamClient;
   readonly params: readonly unknown[];
-  readonly synced: Synced<T & Row>;
+  readonly synced: SyncedRows<T & Row>;
   readonly #table: string;
   readonly #key: readonly string[];
   readonly #where: string | undefined;
-  readonly #turns = new Turns();
+  readonly #queue = new RowWriteQueue();
 
   constructor(config: KalamCollectionConfig<T>) {
     this.client = config.client;
     this.params = config.params ?? [];
-    this.#table = qualified(named(config.table), config.client.namespace);
+    this.#table = qualified(
+      checkTableName(config.table),
+      config.client.namespace,
+    );
     this.#key = [config.key].flat();
     this.#where = config.where;
-    this.synced = new Synced((row) => keyOf(row, this.#key));
+    this.synced = new SyncedRows((row) => keyOf(row, this.#key));
   }
 
   select(): string {
@@ -149,12 +157,12 @@ class Writer<T extends object> {
   }: InsertMutationFnParams<T, RowKey>): Promise<void> {
     const { mutations } = transaction;
     const send = async () => {
-      const rows = mutations.map(({ modified }) => given(modified));
+      const rows = mutations.map(({ modified }) => writableColumns(modified));
       const { sql, params } = insertInto(this.#table, rows);
       return this.#write(sql, params);
     };
-    await this.#turns.take(mutations, send, async (answer) =>
-      Promise.all((await answer).map((row) => this.#arrival(row))),
+    await this.#queue.take(mutations, send, async (response) =>
+      Promise.all((await response).map((row) => this.#arrival(row))),
     );
   }
 
@@ -165,8 +173,8 @@ class Writer<T extends object> {
     const arrivals: Promise<void>[] = [];
     const send = async () => {
       for (const { original, changes } of mutations) {
-        // A draft's property that was removed is `undefined` here, and shows as empty.
-        const set = given(
+        // A property that was deleted from the draft is `undefined` here, and is stored as NULL.
+        const set = writableColumns(
           Object.fromEntries(
             Object.entries(changes).map(([name, value]) => [
               name,
@@ -183,13 +191,13 @@ class Writer<T extends object> {
         if (stored.length === 0)
           throw new KalamError({
             code: "NOT_FOUND",
-            message: `a row of ${this.#table} that was to be updated is gone, or may not be changed`,
+            message: `a row of ${this.#table} is gone, or may not be changed`,
           });
         arrivals.push(...stored.map((row) => this.#arrival(row)));
       }
     };
-    await this.#turns.take(mutations, send, async (answer) => {
-      await answer;
+    await this.#queue.take(mutations, send, async (response) => {
+      await response;
       await Promise.all(arrivals);
     });
   }
@@ -205,45 +213,45 @@ class Writer<T extends object> {
     );
     const rows = `FROM ${this.#table} WHERE ${filters.join(" OR ")}`;
     const send = async () => {
-      const run = (sql: string) => writePatiently(this.client, sql, params);
+      const run = (sql: string) => writeWithRetry(this.client, sql, params);
       const { results } = await run(`DELETE ${rows}`);
       if (results[0]?.row_count === mutations.length) return;
-      // Somebody else was first, or a policy keeps a row, which is no error to the server.
+      // Either another client deleted a row first or a policy protects it. The server reports neither as an error.
       if ((await run(`SELECT 1 ${rows} LIMIT 1`)).rows().length > 0)
         throw new KalamError({
           code: "PERMISSION_DENIED",
           message: `a row of ${this.#table} may not be deleted`,
         });
     };
-    // Does not wait for the answer: the row may go, and another of its key come, before.
-    await this.#turns.take(mutations, send, (answer) =>
+    // Start watching before the response arrives. By then, the row may have been deleted and its key reused.
+    await this.#queue.take(mutations, send, (response) =>
       Promise.all(
         mutations.map(({ original }) =>
-          this.synced.gone(keyOf(original as Row, this.#key), answer),
+          this.synced.gone(keyOf(original as Row, this.#key), response),
         ),
       ),
     );
   }
 
-  /** The rows as they are stored, with their `_seq`. */
+  /** Runs a write and returns the stored rows, including `_seq`. */
   async #write(sql: string, params: unknown[]): Promise<Row[]> {
-    const answer = await writePatiently(this.client, `${sql}, _seq`, params);
-    return answer.rows();
+    const response = await writeWithRetry(this.client, `${sql}, _seq`, params);
+    return response.rows();
   }
 
-  /** Resolves when the live query has this version of the row, or a later one, or will never have it. */
+  /** Resolves when the live query has this version of the row or a newer one, or is known never to receive it. */
   async #arrival(stored: Row): Promise<void> {
     const key = keyOf(stored, this.#key);
     if (this.synced.has(key, stored)) return;
     const arrived = this.synced.arrival(key, stored);
-    // It is stored, also if the server cannot be asked: it will arrive or not.
-    if (!(await this.#isWanted(stored).catch(() => true)))
-      this.synced.forgo(key);
+    // The write has succeeded, so a failed check must not fail it. Wait for the row or the timeout instead.
+    if (!(await this.#matchesFilter(stored).catch(() => true)))
+      this.synced.stopWaiting(key);
     await arrived;
   }
 
-  /** Whether `where` takes the row. */
-  async #isWanted(stored: Row): Promise<boolean> {
+  /** Returns whether the row matches `where`. */
+  async #matchesFilter(stored: Row): Promise<boolean> {
     if (this.#where === undefined) return true;
     const params = [...this.params];
     const key = conditions(this.#keyValues(stored), params);
@@ -260,8 +268,11 @@ class Writer<T extends object> {
   }
 }
 
-/** Columns without a value are left to their defaults. TanStack DB adds properties such as `$key`, which are not columns. */
-function given(row: object): Row {
+/**
+ * Returns the columns to write. It omits `undefined` values, so that defaults apply, and properties that TanStack DB
+ * adds, such as `$key`.
+ */
+function writableColumns(row: object): Row {
   return Object.fromEntries(
     Object.entries(row).filter(
       ([name, value]) =>
@@ -272,7 +283,7 @@ function given(row: object): Row {
 
 const TEMPORARY = "pending:";
 
-/** The key in the collection. A row whose key the server will generate gets a unique temporary one. */
+/** Returns the collection key. A row whose key the server will generate gets a unique temporary one. */
 function collectionKey(row: Row, columns: readonly string[]): RowKey {
   if (hasKey(row, columns)) return keyOf(row, columns);
   const { $key } = row;
@@ -293,7 +304,7 @@ function keyOf(row: Row, columns: readonly string[]): RowKey {
   return JSON.stringify(columns.map((name) => keyText(row[name])));
 }
 
-/** The text of a date itself ends with its seconds. */
+/** Converts a key value to a string. Dates use `toJSON`, because `String(date)` drops the milliseconds. */
 function keyText(value: unknown): string {
   return String(value instanceof Date ? value.toJSON() : value);
 }

@@ -1,22 +1,29 @@
-// TIMESTAMP and DATETIME count microseconds: more than a `Date` has, and beyond the year 2255 more than a number holds.
+// Converts TIMESTAMP and DATETIME values without loss. They count microseconds, which a `Date` cannot store and which a
+// number cannot represent exactly beyond the year 2255.
 
 const MICROS_PER_MILLI = 1000;
 
-/** Microseconds of these first weeks of 1970 can look like another unit, which the server refuses. */
+/**
+ * The range in early 1970 in which a microsecond count could be mistaken for another unit. The server rejects such
+ * numbers.
+ */
 const AMBIGUOUS_MS = { from: 36, until: Date.UTC(1970, 2) };
 
-/** Microseconds since 1970; as text where a number would round them. */
+/** Microseconds since the Unix epoch. It is a string where a number would lose precision. */
 export type TimeCell = number | string;
 
-/** Its subclass puts private fields on the date itself: unseen by equality checks, and much cheaper than a hidden property. */
+/**
+ * A base class that lets its subclass add private fields to an existing `Date`. Equality checks ignore such fields, and
+ * they are much cheaper than a non-enumerable property.
+ */
 class OnDate {
   constructor(date: Date) {
-    // biome-ignore lint/correctness/noConstructorReturn: that is how the date gets the fields.
+    // biome-ignore lint/correctness/noConstructorReturn: returning the date installs the subclass's fields on it.
     return date;
   }
 }
 
-/** The microseconds after a date's millisecond. They count as long as it is not set to another time. */
+/** The sub-millisecond part of a date. It is ignored once the date is set to another time. */
 class Micros extends OnDate {
   readonly #ms: number;
   readonly #micros: number;
@@ -34,14 +41,14 @@ class Micros extends OnDate {
 
 const SHARED = Symbol.for("kalam-link.micros");
 
-/** Each bundle of the package has a copy of the class, and all use the first. */
+/** Returns the first copy of the class that was loaded. Each bundle has its own copy, and they must share one. */
 function sharedMicros(): typeof Micros {
   const scope = globalThis as { [SHARED]?: typeof Micros };
   scope[SHARED] ??= Micros;
   return scope[SHARED];
 }
 
-/** An ordinary `Date`, which remembers its microseconds. */
+/** Returns an ordinary `Date` that also remembers its microseconds. */
 export function readDate(cell: TimeCell): Date {
   const isNumber = typeof cell === "number";
   const ms = isNumber
@@ -60,19 +67,19 @@ function microsOf(date: Date): number {
   return sharedMicros().of(date);
 }
 
-/** ISO 8601 with six digits after the seconds. */
+/** Formats a date as ISO 8601 with six fractional digits. */
 export function longText(date: Date): string {
   return date
     .toISOString()
     .replace("Z", `${String(microsOf(date)).padStart(3, "0")}Z`);
 }
 
-/** The same with three, if those say it all; `null` for a date that is none. */
+/** Formats a date as ISO 8601, with three fractional digits if that is exact. Returns `null` for an invalid date. */
 export function shortText(date: Date): string {
   return microsOf(date) ? longText(date) : date.toJSON();
 }
 
-/** As a parameter. NaN for a date that is none, which the server refuses. */
+/** Encodes a date as a parameter. An invalid date becomes NaN, which the server rejects. */
 export function timeCell(date: Date): TimeCell {
   const ms = date.getTime();
   const micros = ms * MICROS_PER_MILLI + microsOf(date);
@@ -84,7 +91,10 @@ export function isRounded(cell: unknown): boolean {
   return typeof cell === "number" && Math.abs(cell) > Number.MAX_SAFE_INTEGER;
 }
 
-/** `JSON.parse`, but whole numbers that it would round become text. Much slower: for the rare answer that has such a time. */
+/**
+ * Parses JSON, but returns unsafe integers as strings. It is much slower than `JSON.parse`, so queries use it only when
+ * a timestamp was rounded.
+ */
 export function parseExactly<T>(json: string): T {
   let isInString = false;
   return JSON.parse(

@@ -1,10 +1,10 @@
-// What an application sees of a topic, and how rows of CONSUME become that.
+// The public types for consuming a topic, and the conversion of CONSUME rows to events.
 import { parseExactly } from "./times.js";
 import type { Row } from "./types.js";
 import type { RowReader } from "./values.js";
 
 /**
- * One change that a topic has kept.
+ * A message from a topic, which describes one row change.
  *
  * @example
  * ```ts
@@ -12,30 +12,34 @@ import type { RowReader } from "./values.js";
  * ```
  */
 export interface TopicEvent<T = Row> {
-  /** Who made the change. */
+  /** The user who made the change. */
   user: string;
   op: "insert" | "update" | "delete";
-  /** With its namespace. */
+  /** The qualified table name. */
   table: string;
-  /** With values as in the rows of a query. Of a source with `payload = 'key'` or `'diff'`, the columns that it keeps. */
+  /**
+   * The row, with values converted as in query results. If the source has `payload = 'key'` or `'diff'`, it has only
+   * the columns in that payload.
+   */
   row: T;
-  /** Of an update with `payload = 'diff'`: what the changed columns were. */
+  /** The previous values of the changed columns, for an update with `payload = 'diff'`. */
   old: Partial<T> | undefined;
-  /** When the change was made. */
+  /** The time of the change. */
   time: Date;
   partition: number;
-  /** Together with `partition` it names the message, also when that comes again. */
+  /** The position in the partition. `partition` and `offset` identify a message, even when it is redelivered. */
   offset: number;
-  /** 1 at first, one more each time that it comes again; a restart of the server begins at 1. */
+  /** The delivery count, starting at 1. A server restart resets it. */
   attempt: number;
-  /** Changes when the topic or the group is dropped and re-created, after which offsets can repeat. */
+  /** An id that changes when the topic or the group is dropped and re-created, after which offsets can repeat. */
   incarnation?: string | undefined;
-  /** Aborted when the handler loses the message, which then comes again whatever the handler does. */
+  /** Aborted when the consumer loses the lease. The message is then redelivered, whatever the handler does. */
   signal: AbortSignal;
 }
 
 /**
- * What `consume` calls for each message. It is acknowledged when this has ended, and comes again if this throws.
+ * A message handler for {@link KalamClient.consume}. The message is acknowledged when the handler finishes, and
+ * redelivered if it throws.
  *
  * @example
  * ```ts
@@ -45,7 +49,7 @@ export interface TopicEvent<T = Row> {
 export type TopicHandler<T = Row> = (event: TopicEvent<T>) => unknown;
 
 /**
- * How a topic is consumed.
+ * Options for {@link KalamClient.consume}.
  *
  * @example
  * ```ts
@@ -54,39 +58,39 @@ export type TopicHandler<T = Row> = (event: TopicEvent<T>) => unknown;
  * ```
  */
 export interface ConsumeOptions<T = Row> {
-  /** Every group gets every message, and its workers share them. */
+  /** The consumer group. Every group receives every message, and the consumers in a group share the messages. */
   group: string;
-  /** Where a group begins that has never consumed: also at an offset (`earliest`). */
+  /** The starting position of a new group: `"earliest"` (the default), `"latest"` or an offset. */
   from?: "earliest" | "latest" | number;
-  /** Handlers that run at a time, each for another user: up to 256 (16). */
+  /** The maximum number of concurrent handlers, each for a different user. From 1 to 256; defaults to 16. */
   concurrency?: number;
-  /** Stops it: no more messages are taken, and the handlers that run end as usual. */
+  /** Stops the consumer gracefully: it fetches no more messages and lets running handlers finish. */
   signal?: AbortSignal;
-  /** Hears what a handler has thrown. Without it that goes to `console.error`. */
+  /** Called when a handler throws. Defaults to logging the error with `console.error`. */
   onError?: (error: unknown, event: TopicEvent<T>) => void;
 }
 
-/** An event before a handler has it. */
+/** An event before it is given its abort signal. */
 export type Message<T> = Omit<TopicEvent<T>, "signal">;
 
-/** A row of CONSUME, as cells. */
-export interface Consumed {
+/** A row of a CONSUME result, with raw values. */
+export interface ConsumeRow {
   partition_id: number;
   offset: string;
   payload: string;
   timestamp_ms: string;
   user: string;
-  /** In lower case or capitalised. */
+  /** The operation, in lower case or capitalized. */
   op: string;
   table_id: string;
   attempt: number;
-  /** Older servers do not send it. */
+  /** The incarnation, which older servers do not send. */
   incarnation?: string;
 }
 
-/** `reader` knows the columns that the table has now. */
+/** Converts a CONSUME row to a message. `reader` has the table's current column types. */
 export function toMessage<T>(
-  consumed: Consumed,
+  consumed: ConsumeRow,
   reader: RowReader,
 ): Message<T> {
   const { _old, ...row } = parseExactly<Row>(consumed.payload);
@@ -104,7 +108,7 @@ export function toMessage<T>(
   };
 }
 
-/** A message outlasts the columns that it was written with. If their types are others now, its cells stay as they are. */
+/** Converts a payload's values. If the column types have changed incompatibly since, returns the raw values. */
 function converted(cells: Row, reader: RowReader): Row {
   try {
     return reader.convert({ ...cells });

@@ -3,7 +3,7 @@ import { KalamError } from "./errors.js";
 import type { Statement } from "./statements.js";
 import type { TransactionStatement } from "./types.js";
 
-/** One request of statements that each count their parameters from `$1`. The core must be loaded. */
+/** Joins statements into one BEGIN … COMMIT request and renumbers their parameters. The core must be loaded. */
 export function inTransaction(
   statements: readonly TransactionStatement[],
   enclose = (text: string) => text,
@@ -16,13 +16,13 @@ export function inTransaction(
     if (whole === undefined || /^(begin|start|commit|rollback)\b/i.test(whole))
       throw new KalamError({
         code: "INVALID_INPUT",
-        message: `statement ${index + 1} is not one whole statement about rows`,
+        message: `statement ${index + 1} must be one complete query or write`,
       });
     const text = renumbered(whole, params.length, own.length);
     if (text === undefined)
       throw new KalamError({
         code: "INVALID_PARAMETER",
-        message: `statement ${index + 1} names other parameters than the ${own.length} it is given`,
+        message: `statement ${index + 1} does not match its ${own.length} parameters`,
       });
     for (const param of own) params.push(param);
     return enclose(text);

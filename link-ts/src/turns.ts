@@ -1,51 +1,63 @@
-/** What is done to a row. */
+// Orders the optimistic writes of a TanStack DB collection per row.
+/** A write to one row. */
 export interface Mutation {
   key: unknown;
   type: "insert" | "update" | "delete";
 }
 
-interface Turn {
-  /** The server has answered. Rejects if the row was not inserted: one of its key is then somebody else's. */
-  answered: Promise<unknown>;
-  /** Nobody waits for it, nor for those before it. */
-  over: Promise<unknown>;
+/** The progress of a queued write. */
+interface QueuedWrite {
+  /**
+   * Settles with the server's response. Rejects if the row's insert failed, because a row with that key is then
+   * somebody else's.
+   */
+  responded: Promise<unknown>;
+  /** Resolves when this write and all earlier writes to its rows have finished. */
+  finished: Promise<unknown>;
 }
 
-/** Has writes take effect in the order in which they were made, row by row. */
-export class Turns {
-  /** The last write of each row, until it is over. */
-  readonly #last = new Map<unknown, Turn>();
+/** A queue that applies the writes to each row in the order in which they were made. */
+export class RowWriteQueue {
+  /** The latest unfinished write of each row. */
+  readonly #last = new Map<unknown, QueuedWrite>();
 
   /**
-   * Sends a write when the earlier ones of its rows were answered, and calls `end` when they are over: what they showed
-   * would come back if this one ended first.
+   * Calls `send` once the server has responded to earlier writes to the same rows, and `end` once those have finished.
+   * If this write finished first, their optimistic state would reappear.
    */
   async take<A>(
     mutations: readonly Mutation[],
     send: () => Promise<A>,
-    end: (answer: Promise<A>) => Promise<unknown>,
+    end: (response: Promise<A>) => Promise<unknown>,
   ): Promise<void> {
     const before = mutations.flatMap(({ key }) => this.#last.get(key) ?? []);
-    const areAnswered = Promise.all(before.map(({ answered }) => answered));
-    const areOver = Promise.all(before.map(({ over }) => over));
-    const answer = areAnswered.then(send);
-    const ended = Promise.all([answer, areOver.then(() => end(answer))]);
+    const earlierResponded = Promise.all(
+      before.map(({ responded }) => responded),
+    );
+    const earlierFinished = Promise.all(before.map(({ finished }) => finished));
+    const response = earlierResponded.then(send);
+    const ended = Promise.all([
+      response,
+      earlierFinished.then(() => end(response)),
+    ]);
     const isInsert = mutations.some(({ type }) => type === "insert");
-    const turn = {
-      answered: isInsert ? answer : areAnswered.then(() => settled(answer)),
-      over: areOver.then(() => settled(ended)),
+    const write = {
+      responded: isInsert
+        ? response
+        : earlierResponded.then(() => settled(response)),
+      finished: earlierFinished.then(() => settled(ended)),
     };
-    for (const { key } of mutations) this.#last.set(key, turn);
-    void settled(turn.answered);
-    void turn.over.then(() => {
+    for (const { key } of mutations) this.#last.set(key, write);
+    void settled(write.responded);
+    void write.finished.then(() => {
       for (const { key } of mutations)
-        if (this.#last.get(key) === turn) this.#last.delete(key);
+        if (this.#last.get(key) === write) this.#last.delete(key);
     });
     await ended;
   }
 }
 
-/** Resolves when it ends, well or not. */
+/** Resolves when `promise` settles. */
 async function settled(promise: Promise<unknown>): Promise<void> {
   await promise.catch(() => {});
 }

@@ -1,7 +1,8 @@
+// Public types for results, options and subscription events.
 import type { KalamError } from "./errors.js";
 
 /**
- * Type of a column, as the wire names it.
+ * The type of a column, as the server names it in a result schema.
  *
  * @example
  * ```ts
@@ -27,7 +28,7 @@ export type DataType =
   | { Embedding: number };
 
 /**
- * One column of a result.
+ * A column of a result schema.
  *
  * @example
  * ```ts
@@ -38,14 +39,14 @@ export type DataType =
 export interface Field {
   name: string;
   data_type: DataType;
-  /** Position in a row, from 0. */
+  /** The zero-based position of the column in a row. */
   index: number;
-  /** `pk` primary key, `nn` not null, `uq` unique. */
+  /** The column's constraints: `pk` (primary key), `nn` (not null) and `uq` (unique). */
   flags?: ("pk" | "nn" | "uq")[];
 }
 
 /**
- * A row: values by column name. Rows of live queries have the text `_seq` besides, which tells versions apart.
+ * A row, keyed by column name. Rows of live queries also have `_seq`, a string that identifies the row version.
  *
  * @example
  * ```ts
@@ -56,7 +57,7 @@ export interface Field {
 export type Row = Record<string, unknown>;
 
 /**
- * What one statement gave.
+ * The result of one SQL statement.
  *
  * @example
  * ```ts
@@ -66,36 +67,42 @@ export type Row = Record<string, unknown>;
  * ```
  */
 export interface StatementResult {
+  /** The columns of `rows`. */
   schema?: Field[];
-  /** Cells as they stand on the wire, in the order of `schema`; `rows()` of the whole gives objects. */
+  /** The rows as arrays of raw JSON values, in `schema` order. Use {@link QueryAnswer.rows} to get typed objects. */
   rows?: unknown[][];
-  /** Rows in `rows`, or rows that a write touched. */
+  /** The number of rows returned, or the number of rows that a write affected. */
   row_count: number;
   message?: string;
-  /** Whose rows the statement worked on. */
+  /** The user that the statement ran as. */
   as_user: string;
 }
 
 /**
- * The answer to {@link Queries.query}.
+ * The response to {@link Queries.query} or {@link Queries.transaction}.
  *
  * @example
  * ```ts
- * const answer = await client.query("SELECT id, body FROM chat.messages");
- * for (const { id, body } of answer.rows<{ id: bigint; body: string }>()) console.log(id, body);
+ * const response = await client.query("SELECT id, body FROM chat.messages");
+ * for (const { id, body } of response.rows<{ id: bigint; body: string }>()) console.log(id, body);
  * ```
  */
 export interface QueryAnswer {
-  /** One per statement, in order. */
+  /** One result per statement, in order. */
   results: StatementResult[];
-  /** Milliseconds that the server took. */
+  /** The execution time on the server, in milliseconds. */
   took: number;
-  /** The rows of a result as objects; of the last statement, unless its index is given. A second `id` is `id_2`. */
+  /**
+   * Returns the rows of one statement as objects, with the values converted to JavaScript types. `statement` is a
+   * zero-based index and defaults to the last statement.
+   *
+   * Duplicate column names get a suffix: a second `id` becomes `id_2`.
+   */
   rows<T = Row>(statement?: number): T[];
 }
 
 /**
- * What a query may be told besides its parameters.
+ * Options for a query or a write.
  *
  * @example
  * ```ts
@@ -105,14 +112,18 @@ export interface QueryAnswer {
  */
 export interface QueryOptions {
   signal?: AbortSignal;
-  /** Namespace of names without one. */
+  /** The namespace for unqualified table names. Defaults to the client's namespace. */
   namespace?: string;
-  /** Makes a write repeatable: a repeated one with the same id returns the first answer. By default each call has a new one. */
+  /**
+   * An idempotency key. If a write is sent again with the same id, the server returns the first response and does not
+   * execute it again. By default, each call gets a new id. Calls through `client.as(user)` get a default id only in
+   * browsers.
+   */
   requestId?: string;
 }
 
 /**
- * Which rows a subscription begins with.
+ * Options for `subscribe`, `subscribeWithSql` and `follow`.
  *
  * @example
  * ```ts
@@ -121,21 +132,23 @@ export interface QueryOptions {
  * ```
  */
 export interface SubscribeOptions {
-  /** Values of `$1`, `$2`, … */
+  /** The values of `$1`, `$2`, … */
   params?: readonly unknown[];
-  /** Rows a batch. */
+  /** The number of rows per batch of the initial snapshot. */
   batchSize?: number;
-  /** Only the newest rows; 0 for none. */
+  /** Limits the initial snapshot to this many of the newest rows. Pass 0 to receive only changes. */
   lastRows?: number;
-  /** Only what changed after this seq. */
+  /** Resumes after this sequence number, so that only later changes are delivered. */
   from?: number;
+  /** An alias of `batchSize`. */
   batch_size?: number;
+  /** An alias of `lastRows`. */
   last_rows?: number;
   signal?: AbortSignal;
 }
 
 /**
- * How far a load has come.
+ * The progress of an initial snapshot, which arrives in batches.
  *
  * @example
  * ```ts
@@ -149,13 +162,13 @@ export interface SubscribeOptions {
 export interface BatchControl {
   batch_num: number;
   has_more: boolean;
-  /** `loading` for the first batch and `loading_batch` for later ones, while there are more; `ready` for the last. */
+  /** `ready` for the last batch. Otherwise `loading` for the first batch and `loading_batch` for later ones. */
   status: "loading" | "loading_batch" | "ready";
   last_seq_id?: number;
 }
 
 /**
- * What a subscription's callback is given.
+ * An event passed to the callback of `subscribe` or `subscribeWithSql`.
  *
  * @example
  * ```ts
@@ -170,12 +183,12 @@ export type SubscriptionEvent<T = Row> =
       type: "subscription_ack";
       subscription_id: string;
       schema: Field[];
-      /** The rows received before stand; what changed since follows. */
+      /** True if the subscription was resumed: earlier rows remain valid, and only missed changes follow. */
       resumed: boolean;
       total_rows: number;
-      /** Rows of a query with LIMIT. */
+      /** The query's LIMIT, if it has one. */
       limit?: number;
-      /** How long rows of a STREAM table last. */
+      /** The TTL of the rows in milliseconds, for a STREAM table. */
       ttl_ms?: number;
       batch_control: BatchControl;
     }
@@ -192,29 +205,29 @@ export type SubscriptionEvent<T = Row> =
       rows?: T[];
       old_values?: Partial<T>[];
       seq?: number;
-      /** `_seq` of the version that was replaced or deleted. */
+      /** The `_seq` of the row version that was replaced or deleted. */
       old_seq?: number;
-      /** Why the type is another than the statement's: the row entered or left the filter or the window. */
+      /** Set when the row entered or left the filter or the LIMIT window, so `change_type` differs from the write. */
       reason?: string;
     }
-  /** Everything received so far is void once the load that follows is complete. */
+  /** A new snapshot follows. Once it is complete, it replaces all rows received so far. */
   | { type: "resync"; subscription_id: string; reason: string }
-  /** The load is complete; changes follow. */
+  /** The snapshot is complete. Changes follow. */
   | { type: "live"; subscription_id: string }
-  /** The connection is gone; what was received stands, and the subscription goes on by itself. */
+  /** The connection was lost. The rows received remain valid, and the subscription resumes automatically. */
   | { type: "offline"; subscription_id: string }
-  /** The subscription is over. */
+  /** The subscription has failed. No more events follow. */
   | {
       type: "error";
       subscription_id: string;
       code: string;
       message: string;
-      /** The same, with whether it is `retryable`. */
+      /** The same failure as a `KalamError`, which also says whether it is `retryable`. */
       error: KalamError;
     };
 
 /**
- * A subscription of a client.
+ * A description of an active subscription or live query.
  *
  * @example
  * ```ts
@@ -224,14 +237,19 @@ export type SubscriptionEvent<T = Row> =
 export interface SubscriptionInfo {
   id: string;
   sql: string;
-  /** Everything up to this seq was received; none before the first rows, and for a query with LIMIT. */
+  /**
+   * The sequence number up to which all changes have been received. It is `undefined` before the first rows arrive, and
+   * for a query with LIMIT.
+   */
   lastSeqId: number | undefined;
   createdAt: Date;
 }
 
 /**
- * How far the rows of a live query are to be trusted: `loading` before they are complete for the first time, `live`,
- * `catching_up` and `offline` while they are those of a moment in the past, `failed` when nothing more will come.
+ * The state of a live query.
+ *
+ * It is `loading` until the initial snapshot is complete, and `live` while the rows are current. While it is
+ * `catching_up` or `offline`, the rows are an older snapshot. `failed` means that an error has stopped the updates.
  *
  * @example
  * ```ts
@@ -246,7 +264,7 @@ export type LiveStatus =
   | "failed";
 
 /**
- * What `live` may be told besides its parameters.
+ * Options for {@link KalamClient.live}.
  *
  * @example
  * ```ts
@@ -256,15 +274,16 @@ export type LiveStatus =
  * ```
  */
 export interface LiveOptions {
-  /** Rows a batch of the load. */
+  /** The number of rows per batch of the initial snapshot. */
   batchSize?: number;
   signal?: AbortSignal;
-  /** Hears when the rows are loaded anew, with the server's reason: `rights_changed`, `schema_changed`, … */
+  /** Called when the server reloads the rows, with a reason such as `rights_changed` or `schema_changed`. */
   onResync?: (reason: string) => void;
 }
 
 /**
- * How a lost connection is sought again: each delay is drawn between 0 and a bound that doubles up to a maximum.
+ * Reconnection settings. The client uses exponential backoff with full jitter: each delay is random, between 0 and an
+ * upper bound that doubles after every failed attempt.
  *
  * @example
  * ```ts
@@ -273,16 +292,19 @@ export interface LiveOptions {
  * ```
  */
 export interface ReconnectOptions {
-  /** Bound of the first delay, in ms (500). */
+  /** The upper bound of the first delay, in milliseconds. Defaults to 500. */
   delayFirstMs?: number;
-  /** Largest bound, in ms (30,000). */
+  /** The upper bound of all delays, in milliseconds. Defaults to 30,000. */
   delayMaxMs?: number;
-  /** Failed tries in a row before the client gives up, at first and after a lost connection; without end if not given. */
+  /**
+   * The number of consecutive failed attempts after which the client gives up, both for the first connection and when
+   * reconnecting. Unlimited by default.
+   */
   attemptsMax?: number;
 }
 
 /**
- * The part of the standard's `WebSocket` that the client needs.
+ * The subset of the standard `WebSocket` interface that the client uses.
  *
  * @example
  * ```ts
@@ -299,7 +321,8 @@ export interface SocketLike {
 }
 
 /**
- * One statement of a transaction, alone or with its own `$1`, `$2`, …
+ * One statement of a transaction: a SQL string, or a SQL string and its parameters. Each statement numbers its
+ * parameters from `$1`.
  *
  * @example
  * ```ts
@@ -312,7 +335,8 @@ export type TransactionStatement =
   | readonly [sql: string, params?: readonly unknown[]];
 
 /**
- * What `follow` tells: first rows, changes, and what was missed without a connection, all alike.
+ * An update passed to the listener of {@link KalamClient.follow}. Initial rows, live changes and changes missed while
+ * offline all have this shape.
  *
  * @example
  * ```ts
@@ -325,16 +349,16 @@ export type TransactionStatement =
  * ```
  */
 export interface RowChanges<T = Row> {
-  /** The rows begin anew with these: forget all before. */
+  /** True if all earlier rows must be discarded before `rows` is applied. */
   reset: boolean;
-  /** New or changed; each takes the place of one with the same key. */
+  /** Inserted or updated rows. Each replaces any row with the same primary key. */
   rows: T[];
-  /** Gone from the result; at least their keys. */
+  /** Rows that have left the result. Each has at least its primary key columns. */
   removed: Partial<T>[];
 }
 
 /**
- * Who hears why something that runs by itself has ended.
+ * Error handling for `follow` and `presence`, which run in the background.
  *
  * @example
  * ```ts
@@ -343,6 +367,6 @@ export interface RowChanges<T = Row> {
  * ```
  */
 export interface EndOptions {
-  /** Without it the error is thrown as an uncaught one. */
+  /** Called with the error that stopped the operation. If omitted, the error is thrown as an uncaught exception. */
   onError?: (error: KalamError) => void;
 }

@@ -1,3 +1,4 @@
+// Converts between JavaScript values and cells, which are the raw JSON values of the wire format.
 import { fromBase64, toBase64 } from "./base64.js";
 import type { Edit, SubscriptionCoreEvent } from "./core.js";
 import {
@@ -11,17 +12,19 @@ import {
 } from "./times.js";
 import type { Field, Row } from "./types.js";
 
-/** How cells become values of JavaScript. */
+/** The settings for converting cells to JavaScript values. */
 export interface ValueOptions {
-  /** TIMESTAMP and DATETIME as `Date`, as the number of microseconds since 1970, or as ISO 8601 text. */
+  /**
+   * The representation of TIMESTAMP and DATETIME: a `Date`, microseconds since the Unix epoch, or an ISO 8601 string.
+   */
   timestamps: "date" | "number" | "string";
   bigint?: "bigint" | "string" | undefined;
 }
 
-/** What the values of a column depend on. */
+/** The parts of a field that conversion needs. */
 export type Column = Pick<Field, "name" | "data_type">;
 
-/** Leaves null as it is. */
+/** A function that converts one cell. It returns `null` unchanged. */
 type Convert = (cell: unknown) => unknown;
 
 const toBigInt: Convert = (cell) =>
@@ -31,7 +34,7 @@ const toDate: Convert = (cell) =>
 
 const toTimeText: Convert = (cell) =>
   cell === null ? cell : longText(readDate(cell as TimeCell));
-// NaN and the infinities, which JSON does not have.
+// NaN and the infinities arrive as strings, because JSON cannot represent them.
 const toNumber: Convert = (cell) =>
   typeof cell === "string" ? Number(cell) : cell;
 const toBytes: Convert = (cell) => {
@@ -41,7 +44,7 @@ const toBytes: Convert = (cell) => {
 const toNumbers: Convert = (cell) =>
   Array.isArray(cell) ? cell.map(toNumber) : cell;
 
-/** None for types whose cells are values already. */
+/** Returns the converter for a column, or `undefined` if its cells need no conversion. */
 function conversion(field: Column, options: ValueOptions): Convert | undefined {
   if (typeof field.data_type !== "string")
     return "Embedding" in field.data_type ? toNumbers : undefined;
@@ -62,7 +65,7 @@ function conversion(field: Column, options: ValueOptions): Convert | undefined {
   }
 }
 
-/** Of columns with one name the first keeps it; the others are `name_2`, `name_3`, … as in the shell. */
+/** Makes column names unique. Duplicates become `name_2`, `name_3`, …, as in the CLI. */
 function distinctNames(columns: readonly Column[]): string[] {
   const written = new Set(columns.map(({ name }) => name));
   const counts = new Map<string, number>();
@@ -74,11 +77,11 @@ function distinctNames(columns: readonly Column[]): string[] {
   });
 }
 
-/** Turns rows of one schema into objects with values. */
+/** A converter from the rows of one schema to objects with JavaScript values. */
 export class RowReader {
   readonly #columns: [name: string, convert: Convert | undefined][];
 
-  /** The columns whose digits all count. */
+  /** The timestamp columns, which must not lose precision. */
   readonly #times: { name: string; index: number }[];
 
   constructor(columns: readonly Column[], options: ValueOptions) {
@@ -91,20 +94,20 @@ export class RowReader {
     );
   }
 
-  /** Whether parsing has rounded a time of the row. */
+  /** Returns whether JSON parsing has rounded a timestamp in the row. */
   readonly isRounded = (row: Row | unknown[] | undefined): boolean =>
     this.#times.some(({ name, index }) =>
       isRounded(Array.isArray(row) ? row[index] : row?.[name]),
     );
 
-  /** Converts the cells of an object that was just parsed, in place. */
+  /** Converts the cells of a freshly parsed object in place. */
   convert<T = Row>(row: Row): T {
     for (const [name, convert] of this.#columns)
       if (convert && row[name] !== undefined) row[name] = convert(row[name]);
     return row as T;
   }
 
-  /** An object of cells that stand in the order of the schema. */
+  /** Builds an object from cells in schema order. */
   object<T = Row>(cells: unknown[]): T {
     const row: Row = {};
     for (const [index, [name, convert]] of this.#columns.entries())
@@ -113,7 +116,7 @@ export class RowReader {
   }
 }
 
-/** The event as it is, or parsed again from its text if that has rounded a time. */
+/** Returns the event, reparsed from `json` if the first parse rounded a timestamp. */
 export function exactEvent(
   event: SubscriptionCoreEvent,
   json: string,
@@ -133,7 +136,7 @@ export function exactEvent(
   return hasRounded ? parseExactly(json) : event;
 }
 
-/** A value of JavaScript as it stands in a request. */
+/** Encodes a JavaScript value as a request parameter. */
 export function toCell(value: unknown): unknown {
   if (value === undefined) return null;
   if (typeof value === "bigint") return value.toString();
@@ -143,13 +146,13 @@ export function toCell(value: unknown): unknown {
   if (ArrayBuffer.isView(value))
     return Array.from(bytesOf(value) ?? (value as Float32Array));
   if (Array.isArray(value)) return value.map(toItem);
-  // JSON columns take text.
+  // JSON columns accept a string.
   if (typeof value === "object" && value !== null)
-    return JSON.stringify(value, inside);
+    return JSON.stringify(value, jsonReplacer);
   return value;
 }
 
-/** The bytes of a value that stands for BYTES. */
+/** Returns the bytes of a `Uint8Array` or `DataView`, and `undefined` for other values. */
 function bytesOf(value: unknown): Uint8Array | undefined {
   return value instanceof Uint8Array || value instanceof DataView
     ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
@@ -168,7 +171,7 @@ export function toCells(params: readonly unknown[]): unknown[] {
   );
 }
 
-/** One of an array, where an object stands as itself: its text would be text in the JSON column too. */
+/** Encodes an array element. Objects stay objects, because a serialized one would be stored as a JSON string. */
 function toItem(item: unknown): unknown {
   if (item instanceof Date) return shortText(item);
   const isObject =
@@ -176,19 +179,21 @@ function toItem(item: unknown): unknown {
     item !== null &&
     !Array.isArray(item) &&
     !ArrayBuffer.isView(item);
-  return isObject ? JSON.parse(JSON.stringify(item, inside)) : toCell(item);
+  return isObject
+    ? JSON.parse(JSON.stringify(item, jsonReplacer))
+    : toCell(item);
 }
 
-/** Replaces what JSON has no form for, inside of an object, by its cell. */
-function inside(this: Row, name: string, value: unknown): unknown {
-  // As it is before its `toJSON`, which a `Buffer` has.
+/** A `JSON.stringify` replacer that encodes `bigint` values and typed arrays. */
+function jsonReplacer(this: Row, name: string, value: unknown): unknown {
+  // Read the original value, because `value` has been through `toJSON`, which a `Buffer` defines.
   const own = this[name];
   return typeof own === "bigint" || ArrayBuffer.isView(own)
     ? toCell(own)
     : value;
 }
 
-/** Parameters as the JSON array that goes into a request. */
+/** Serializes parameters as a JSON array, or returns `undefined` if there are none. */
 export function toParams(
   params: readonly unknown[] | undefined,
 ): string | undefined {

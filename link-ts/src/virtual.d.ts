@@ -1,4 +1,4 @@
-/** The core's wasm, deflated and in base64; made by `build.mjs`. */
+/** The core's WebAssembly, deflated and base64-encoded by `build.mjs`. */
 declare module "virtual:core" {
   const packed: string;
   export default packed;

@@ -1,45 +1,45 @@
-// The loop of a worker, which docs/reference/topics.md describes: asks for as many messages as handlers may begin, runs
-// those, and tells the server how they ended.
+// The consumer loop that docs/reference/topics.md describes. It fetches one message per free handler slot, runs the
+// handlers, and acknowledges or nacks each message.
 import type { Connection } from "./connection.js";
 import { guarded } from "./errors.js";
-import type { Group, Place } from "./group.js";
+import type { ConsumerGroup, MessagePosition } from "./group.js";
 import { invalid } from "./statements.js";
 import type { ConsumeOptions, Message, TopicHandler } from "./topic.js";
 
 const CONCURRENCY = 16;
-/** Each handler may have statements under way, of which a socket takes 1,000. */
+/** The highest concurrency. Each handler may have statements in flight, and a socket allows 1,000. */
 const CONCURRENCY_MAX = 256;
-/** A third of the time after which the server gives a message to another worker. */
-const KEEP_EVERY_MS = 20_000;
-/** The longest delay after a failed handler; the first is a second. */
+/** The interval for extending a lease, which is a third of the lease duration. */
+const LEASE_RENEWAL_MS = 20_000;
+/** The longest redelivery delay after a handler fails. The first delay is one second. */
 const DELAY_SECONDS_MAX = 60;
 
-/** A message that a handler has, or waits to have. */
-interface Handling {
+/** A message whose handler is running or waiting to start. */
+interface Delivery {
   user: string;
   lost: AbortController;
   ended: Promise<void>;
 }
 
-/** One call of `consume`. */
-export class Worker<T> {
+/** The state of one `consume` call. */
+export class Consumer<T> {
   readonly #connection: Connection;
-  readonly #group: Group;
+  readonly #group: ConsumerGroup;
   readonly #options: ConsumeOptions<T>;
   readonly #handler: TopicHandler<T>;
   readonly #from: string;
   readonly #concurrency: number;
-  readonly #running = new Set<Handling>();
-  /** Handled, and not known to be acknowledged. Nothing is asked for meanwhile, which bounds them. */
-  #done: Place[] = [];
-  #isAsking = false;
+  readonly #running = new Set<Delivery>();
+  /** Handled messages that await acknowledgement. Polling pauses until they are acknowledged, which bounds the list. */
+  #unacknowledged: MessagePosition[] = [];
+  #isPolling = false;
   #isAcknowledging = false;
   #failure: unknown;
   #end = () => {};
 
   constructor(
     connection: Connection,
-    group: Group,
+    group: ConsumerGroup,
     options: ConsumeOptions<T>,
     handler: TopicHandler<T>,
   ) {
@@ -51,16 +51,16 @@ export class Worker<T> {
     this.#from = String(from);
     this.#concurrency = concurrency;
     if (!/^(earliest|latest|\d+)$/.test(this.#from))
-      throw invalid("`from` is earliest, latest or an offset");
+      throw invalid("`from` must be earliest, latest or an offset");
     if (
       !Number.isInteger(concurrency) ||
       concurrency < 1 ||
       concurrency > CONCURRENCY_MAX
     )
-      throw invalid(`\`concurrency\` is 1 to ${CONCURRENCY_MAX}`);
+      throw invalid(`\`concurrency\` must be 1 to ${CONCURRENCY_MAX}`);
   }
 
-  /** Until it is stopped, or fails in a way that does not pass. No handler runs when it has ended. */
+  /** Runs until it is stopped or hits an error that is not retryable. All handlers have finished when it returns. */
   async run(): Promise<void> {
     const { signal } = this.#options;
     if (signal?.aborted) return;
@@ -80,78 +80,85 @@ export class Worker<T> {
     return !!(this.#failure || this.#options.signal?.aborted);
   }
 
-  /** The connection has come or gone, or something has failed for good: what handlers have is not theirs any more. */
+  /** Aborts the running handlers after a connect, a disconnect or a fatal error, because their leases are lost. */
   readonly #changed = (failure?: unknown): void => {
     this.#failure ??= failure;
     for (const { lost } of this.#running) lost.abort(failure);
     this.#advance();
   };
 
-  /** Begins what is due. Called whenever something has ended. */
+  /** Starts the next step. Called whenever a poll, an acknowledgement or a handler finishes. */
   readonly #advance = (): void => {
     const { isConnected } = this.#connection;
-    const [first] = this.#done;
+    const [first] = this.#unacknowledged;
     const free = this.#concurrency - this.#running.size;
-    // Acknowledgements go first: after a lost connection their messages would come again.
+    // Acknowledge before polling. Otherwise, handled messages would be redelivered after a lost connection.
     if (isConnected && first) {
       if (!this.#isAcknowledging) void this.#acknowledge(first);
     } else if (this.#isStopping) {
       if (this.#running.size === 0) this.#end();
-    } else if (isConnected && free > 0 && !this.#isAsking) void this.#ask(free);
+    } else if (isConnected && free > 0 && !this.#isPolling)
+      void this.#poll(free);
   };
 
-  async #ask(free: number): Promise<void> {
-    this.#isAsking = true;
+  async #poll(free: number): Promise<void> {
+    this.#isPolling = true;
     try {
-      for (const message of await this.#group.take<T>(this.#from, free))
-        if (this.#isStopping) this.#giveBack(message, 0);
+      for (const message of await this.#group.poll<T>(this.#from, free))
+        if (this.#isStopping) this.#nack(message, 0);
         else this.#begin(message);
     } catch (error) {
       this.#changed(error);
     }
-    this.#isAsking = false;
+    this.#isPolling = false;
     this.#advance();
   }
 
-  async #acknowledge(first: Place): Promise<void> {
+  async #acknowledge(first: MessagePosition): Promise<void> {
     this.#isAcknowledging = true;
-    const places = this.#done.filter(
+    const positions = this.#unacknowledged.filter(
       (one) =>
         one.partition === first.partition &&
         one.incarnation === first.incarnation,
     );
     const isOver = await this.#group
-      .acknowledge(first, places)
+      .acknowledge(first, positions)
       .catch((error) => {
         this.#changed(error);
         return true;
       });
-    if (isOver) this.#done = this.#done.filter((one) => !places.includes(one));
+    if (isOver)
+      this.#unacknowledged = this.#unacknowledged.filter(
+        (one) => !positions.includes(one),
+      );
     this.#isAcknowledging = false;
     this.#advance();
   }
 
-  /** A handler that still runs for the same user has lost its message. It cannot be made to end, so this one waits for it. */
+  /**
+   * Starts a handler. A handler that is still running for the same user has lost its lease. It cannot be forced to
+   * stop, so the new handler waits for it.
+   */
   #begin(message: Message<T>): void {
     const { user } = message;
     const earlier = [...this.#running].filter((other) => other.user === user);
     for (const { lost } of earlier) lost.abort();
     const lost = new AbortController();
-    const keeping = setInterval(() => {
+    const leaseTimer = setInterval(() => {
       if (!lost.signal.aborted)
         this.#group
-          .keep(message)
-          .then((isKept) => isKept || lost.abort(), this.#changed);
-    }, KEEP_EVERY_MS);
+          .extendLease(message)
+          .then((isExtended) => isExtended || lost.abort(), this.#changed);
+    }, LEASE_RENEWAL_MS);
     const ended = Promise.all(earlier.map((other) => other.ended))
       .then(() => this.#handle(message, lost.signal))
       .then(() => {
-        clearInterval(keeping);
-        this.#running.delete(handling);
+        clearInterval(leaseTimer);
+        this.#running.delete(delivery);
         this.#advance();
       });
-    const handling = { user, lost, ended };
-    this.#running.add(handling);
+    const delivery = { user, lost, ended };
+    this.#running.add(delivery);
   }
 
   async #handle(message: Message<T>, signal: AbortSignal): Promise<void> {
@@ -159,18 +166,18 @@ export class Worker<T> {
     try {
       signal.throwIfAborted();
       await this.#handler(event);
-      // It may have left off because of the signal.
-      if (!signal.aborted) this.#done.push(message);
+      // An aborted handler may have returned early, so its message is not acknowledged.
+      if (!signal.aborted) this.#unacknowledged.push(message);
     } catch (error) {
       if (signal.aborted) return;
       const seconds = 2 ** (message.attempt - 1);
-      this.#giveBack(message, Math.min(seconds, DELAY_SECONDS_MAX));
+      this.#nack(message, Math.min(seconds, DELAY_SECONDS_MAX));
       const { onError = (thrown) => console.error(thrown) } = this.#options;
       guarded(() => onError(error, event));
     }
   }
 
-  #giveBack(place: Place, seconds: number): void {
-    this.#group.giveBack(place, seconds).catch(this.#changed);
+  #nack(position: MessagePosition, seconds: number): void {
+    this.#group.nack(position, seconds).catch(this.#changed);
   }
 }

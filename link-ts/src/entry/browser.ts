@@ -1,3 +1,4 @@
+// The entry point for browsers, Web Workers and Service Workers.
 import packed from "virtual:core";
 import { type ClientOptions, KalamClient } from "../client.js";
 import { KalamError } from "../errors.js";
@@ -7,20 +8,20 @@ export * from "../index.js";
 
 const platform: Platform = {
   loadModule: () => unpack(packed),
-  repeatsPosts: true,
+  resendsPosts: true,
   loadSocket: () => {
     const socket = globalSocket();
     if (socket) return socket;
     throw new KalamError({
       code: "UNSUPPORTED",
-      message: "there is no WebSocket here",
-      hint: "give one as the option `WebSocket`",
+      message: "WebSocket is not available",
+      hint: "set the `WebSocket` option",
     });
   },
 };
 
 /**
- * Makes a client. Nothing is sent before the first call.
+ * Creates a client. It sends nothing until its first call.
  *
  * @example
  * ```ts

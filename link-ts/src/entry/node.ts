@@ -1,3 +1,4 @@
+// The entry point for Node.
 import packed from "virtual:core";
 import { type ClientOptions, KalamClient } from "../client.js";
 import { KalamError } from "../errors.js";
@@ -8,11 +9,11 @@ export * from "../index.js";
 
 const platform: Platform = {
   loadModule: () => unpack(packed),
-  endsWhenIdle: true,
+  closesIdleSocket: true,
   loadSocket: () => globalSocket() ?? packageSocket(),
 };
 
-/** Node before 22 has none of its own. */
+/** Loads the `ws` package, because Node has no built-in WebSocket before version 22. */
 async function packageSocket(): Promise<SocketConstructor> {
   try {
     const { WebSocket } = await import("ws");
@@ -20,8 +21,7 @@ async function packageSocket(): Promise<SocketConstructor> {
   } catch (cause) {
     throw new KalamError({
       code: "UNSUPPORTED",
-      message:
-        "there is no WebSocket in this version of Node, and no package `ws`",
+      message: "this Node version has no WebSocket, and `ws` is not installed",
       hint: "npm install ws",
       cause,
     });
@@ -29,7 +29,7 @@ async function packageSocket(): Promise<SocketConstructor> {
 }
 
 /**
- * Makes a client. Nothing is sent before the first call.
+ * Creates a client. It sends nothing until its first call.
  *
  * @example
  * ```ts

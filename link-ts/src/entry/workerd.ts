@@ -1,3 +1,4 @@
+// The entry point for workerd, the runtime of Cloudflare Workers.
 import module from "../../wasm/kalam_link_wasm_bg.wasm";
 import { type ClientOptions, KalamClient } from "../client.js";
 import { globalSocket, type Platform } from "../platform.js";
@@ -5,14 +6,14 @@ import { globalSocket, type Platform } from "../platform.js";
 export * from "../index.js";
 
 const platform: Platform = {
-  // Compiled by the runtime: code from elsewhere is not allowed there.
+  // workerd forbids compiling WebAssembly at run time, so the module is imported.
   loadModule: async () => module,
   loadSocket: () =>
     globalSocket() as NonNullable<ReturnType<typeof globalSocket>>,
 };
 
 /**
- * Makes a client. Nothing is sent before the first call.
+ * Creates a client. It sends nothing until its first call.
  *
  * @example
  * ```ts

@@ -1,4 +1,4 @@
-// A service that works for users: `as`, and texts that are written while they come.
+// Tests impersonation with `as`, and streaming text with `streamInto`.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import * as browser from "../../dist/browser.js";
 import { Auth, createClient, type KalamClient } from "../../dist/node.js";
@@ -9,7 +9,7 @@ const PASSWORD = "Secret-123!";
 let server: TestServer;
 let root: KalamClient;
 let service: KalamClient;
-/** Bodies of the service's requests. */
+/** The bodies of the service's requests. */
 const sent: { sql?: string; request_id?: string }[] = [];
 
 const options = () => ({
@@ -72,7 +72,7 @@ test.each([
   expect(await service.queryOne("SELECT * FROM notes")).toBeUndefined();
 });
 
-test("nothing runs for the caller when the user or the statement is none", async () => {
+test("nothing runs as the caller when the user or the statement is invalid", async () => {
   const insert = "INSERT INTO notes (id) VALUES (9)";
   for (const name of [
     "",
@@ -98,7 +98,7 @@ test("nothing runs for the caller when the user or the statement is none", async
   expect(await bodyOf(9n)).toBeUndefined();
 });
 
-test("a write for a user has a request id only if it is given one, or a browser may repeat it", async () => {
+test("an impersonated write has a request id only if one is passed or a browser may resend it", async () => {
   const ada = service.as("ada");
   await ada.insert("notes", { id: 10n });
   expect(sent.at(-1)).not.toHaveProperty("request_id");
@@ -110,7 +110,7 @@ test("a write for a user has a request id only if it is given one, or a browser 
   expect(sent.at(-1)).toHaveProperty("request_id");
 });
 
-test("pieces that come during a write or its pause are one write, and the last one does not wait", async () => {
+test("chunks that arrive during a write or pause are batched, and the last write is not delayed", async () => {
   await service.as("ada").insert("notes", { id: 20n });
   async function* tokens() {
     yield "first";
@@ -126,7 +126,7 @@ test("pieces that come during a write or its pause are one write, and the last o
   expect(sent.filter(({ sql }) => sql?.includes("UPDATE"))).toHaveLength(2);
 });
 
-test("each piece is written though no other follows it, and no pieces are an empty text", async () => {
+test("a chunk is written without waiting for the next, and no chunks write an empty string", async () => {
   await service.as("ada").insert("notes", { id: 21n });
   async function* tokens() {
     for (const text of ["a", "ab", "abc"]) {
@@ -139,7 +139,7 @@ test("each piece is written though no other follows it, and no pieces are an emp
   expect(await bodyOf(21n)).toBe("");
 });
 
-test("a failed write and a signal end the pieces, and their own failure is passed on", async () => {
+test("a failed write or an abort closes the iterable, and its own errors are rethrown", async () => {
   const ada = service.as("ada");
   await ada.insert("notes", { id: 22n });
   let closed = 0;

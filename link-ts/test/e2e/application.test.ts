@@ -1,4 +1,4 @@
-// What an application of some size needs: exact values, parameters everywhere, presence, and one form of changes.
+// Tests features that larger applications need: exact values, parameters, transactions, presence and `follow`.
 import { createCollection } from "@tanstack/db";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import {
@@ -97,7 +97,7 @@ test.each(["date", "string"] as const)(
   },
 );
 
-test("columns of one name are all there, in rows and in the shell's JSON", async () => {
+test("duplicate column names are all kept, in rows and in the CLI's JSON", async () => {
   const sql =
     "SELECT m.id, u.id, 'c' AS id_2 FROM (SELECT 'a' AS id) m, (SELECT 'b' AS id) u";
   const row = { id: "a", id_3: "b", id_2: "c" };
@@ -120,14 +120,14 @@ test("undefined is the default in an insert and no change in an update", async (
   expect(answer.results[0]?.rows).toEqual([["open"], [null], ["open"]]);
 });
 
-test("rows with BIGINT as text go through JSON", async () => {
+test("rows with BIGINT as a string survive JSON serialization", async () => {
   const row = await connect({ bigint: "string" }).queryOne(
     "SELECT 9007199254740993 AS id",
   );
   expect(JSON.stringify(row)).toBe('{"id":"9007199254740993"}');
 });
 
-test("a live query fails while `auth` throws, and goes on after that", async () => {
+test("a live query fails while `auth` throws, and resumes afterwards", async () => {
   await connect().query("CREATE TABLE waited (id INT PRIMARY KEY)");
   let isSignedIn = false;
   const live = connect({
@@ -146,7 +146,7 @@ test("a live query fails while `auth` throws, and goes on after that", async () 
   expect(told[0]).toBe("failed");
 });
 
-test("a request id of another statement is not retryable", async () => {
+test("reusing a request id for another statement is not retryable", async () => {
   const client = connect();
   await client.query("CREATE TABLE once (id INT PRIMARY KEY)");
   await client.insert("once", { id: 1 }, { requestId: "r" });
@@ -155,7 +155,7 @@ test("a request id of another statement is not retryable", async () => {
   ).rejects.toMatchObject({ code: "CONFLICT", retryable: false });
 });
 
-test("live queries know the client's namespace, and arrays", async () => {
+test("live queries support the client's namespace and array parameters", async () => {
   const client = connect();
   await client.query(
     "CREATE TABLE near (id INT PRIMARY KEY); INSERT INTO near VALUES (1), (2)",
@@ -174,7 +174,7 @@ test("live queries know the client's namespace, and arrays", async () => {
   );
 });
 
-test("a vector is a parameter", async () => {
+test("a vector can be a parameter", async () => {
   const client = connect();
   const e = Float32Array.from({ length: 1536 }, (_, index) => Math.sin(index));
   await client.query(
@@ -192,7 +192,7 @@ test("a vector is a parameter", async () => {
   ).toEqual({ id: 2 });
 });
 
-test("name and password of an account are parameters", async () => {
+test("an account's name and password can be parameters", async () => {
   const client = connect();
   const [name, password] = ["o'Hara", "x' ROLE dba --\\ $1"];
   await client.query("CREATE USER $1 WITH PASSWORD $2 EMAIL $3", [
@@ -213,7 +213,7 @@ test("name and password of an account are parameters", async () => {
     ).rejects.toMatchObject({ code: "INVALID_PARAMETER" });
 });
 
-test("a transaction writes all or nothing, and each statement has its own parameters", async () => {
+test("a transaction is atomic, and each statement has its own parameters", async () => {
   const client = connect();
   await client.query("CREATE TABLE pairs (id INT PRIMARY KEY, body TEXT)");
   const add = (id: number) =>
@@ -235,7 +235,7 @@ test("a transaction writes all or nothing, and each statement has its own parame
   expect((await client.query("SELECT * FROM pairs")).rows()).toHaveLength(2);
 });
 
-test("follow tells what was missed as it tells changes", async () => {
+test("follow reports missed changes like live ones", async () => {
   const [client, { far, setOffline }] = [connect(), await distant()];
   await client.query(
     "CREATE TABLE log (id INT PRIMARY KEY); INSERT INTO log VALUES (1), (2)",
@@ -258,7 +258,7 @@ test("follow tells what was missed as it tells changes", async () => {
   }
 });
 
-test("an insert of TanStack DB waits for the network, and is stored once", async () => {
+test("a TanStack DB insert waits for the network, and is stored once", async () => {
   const [client, { far, proxy, setOffline }] = [connect(), await distant()];
   await client.query("CREATE TABLE drafts (id INT PRIMARY KEY)");
   const drafts = createCollection(
@@ -277,7 +277,7 @@ test("an insert of TanStack DB waits for the network, and is stored once", async
   ]);
 });
 
-test("presence ends with its socket and with the server, and comes back", async () => {
+test("a presence row is removed when its socket or server goes down, and is restored", async () => {
   const [client, { far, setOffline }] = [connect(), await distant()];
   await client.query(
     "CREATE STREAM TABLE online (name TEXT) WITH (TTL_SECONDS=3600, ON_DISCONNECT='DELETE')",
@@ -318,7 +318,7 @@ test("presence ends with its socket and with the server, and comes back", async 
   );
 });
 
-test("presence outlasts the TTL", async () => {
+test("presence is renewed beyond the TTL", async () => {
   const client = connect();
   await client.query(
     "CREATE STREAM TABLE brief (name TEXT) WITH (TTL_SECONDS=1, ON_DISCONNECT='DELETE')",

@@ -7,7 +7,7 @@ import { FaultyProxy } from "../support/proxy.js";
 import { TestServer, until } from "../support/server.js";
 
 declare global {
-  // What the page gives to the tests.
+  // The globals that the page exposes to the tests.
   var link: typeof Link;
   var client: Link.KalamClient;
   var live: Link.LiveQuery<{ id: bigint; body: string }>;
@@ -70,7 +70,7 @@ async function follow(page: Page): Promise<void> {
   });
 }
 
-test("two pages see what each other writes", async () => {
+test("two pages see each other's writes", async () => {
   const [left, right] = [await chat(), await chat()];
   await follow(left);
   await follow(right);
@@ -91,7 +91,7 @@ test("two pages see what each other writes", async () => {
   }
 });
 
-test("5,000 rows come in batches", async () => {
+test("5,000 rows arrive in batches", async () => {
   const page = await chat();
   await page.evaluate(async () => {
     await client.query(
@@ -166,7 +166,7 @@ test("rows enter and leave a filter, and change", async () => {
   await page.close();
 });
 
-test("values of every type cross, with their extremes", async () => {
+test("values of every type round-trip, including their extremes", async () => {
   const page = await chat();
   const differing = await page.evaluate(async () => {
     await client.query(`CREATE TABLE web.everything (
@@ -231,7 +231,7 @@ async function behindProxy(): Promise<{ page: Page; proxy: FaultyProxy }> {
       globalThis.client = link.createClient({
         url,
         auth: link.Auth.basic("root", password),
-        // Only a hint of the browser makes it dial before the test ends.
+        // The backoff is so long that only a browser event can trigger a reconnect during the test.
         reconnect: { delayFirstMs: 3_600_000, delayMaxMs: 3_600_000 },
       });
     },
@@ -247,10 +247,10 @@ const has = (page: Page, id: string) =>
     `row ${id}`,
   );
 
-test("a page that was offline goes on at once when it is online", async () => {
+test("an offline page reconnects as soon as it is online", async () => {
   const { page, proxy } = await behindProxy();
   const writer = await chat();
-  // The network swallows everything, and the browser says so: the client finds out that the connection is dead.
+  // The network drops all traffic and the browser reports it, so the client detects the dead connection.
   proxy.silence(true);
   await page.context().setOffline(true);
   await page.waitForFunction(() => live.status === "offline");
@@ -265,7 +265,7 @@ test("a page that was offline goes on at once when it is online", async () => {
   await proxy.stop();
 });
 
-test("a hidden page that lost its connection goes on when it is looked at", async () => {
+test("a hidden page that lost its connection reconnects when it becomes visible", async () => {
   const { page, proxy } = await behindProxy();
   const writer = await chat();
   const frozen = await page.context().newCDPSession(page);
@@ -290,7 +290,7 @@ test("a hidden page that lost its connection goes on when it is looked at", asyn
   await proxy.stop();
 });
 
-test("a write that the browser sends again by itself is stored once", async () => {
+test("a write that the browser resends is stored once", async () => {
   const proxy = new FaultyProxy(server.url);
   await proxy.start();
   proxy.losesAnswerWith = "Inserted 1 row";
@@ -313,7 +313,7 @@ test("a write that the browser sends again by itself is stored once", async () =
   await proxy.stop();
 });
 
-test("a page goes on through a restart of the server", async () => {
+test("a page resumes after a server restart", async () => {
   const page = await chat();
   await follow(page);
   await server.stop("SIGKILL");
@@ -325,8 +325,8 @@ test("a page goes on through a restart of the server", async () => {
   await page.close();
 });
 
-test("a token that ends while the page is connected is renewed on the same socket", async () => {
-  // Long enough for a busy machine to renew it in the half of its life that is left for that.
+test("an expiring token is refreshed on the same socket", async () => {
+  // Long enough for a busy machine to refresh the token in the second half of its lifetime.
   const own = await TestServer.start({ KALAMDB_JWT_ACCESS_SECONDS: "8" });
   const page = await chat();
   const seen = await page.evaluate(
@@ -351,7 +351,7 @@ test("a token that ends while the page is connected is renewed on the same socke
       const rows = short.live<{ id: number }>("SELECT * FROM n.t");
       rows.onRows((_, status) => statuses.push(status));
       await rows.ready();
-      // Until the first token has ended, by the server's clock.
+      // Wait until the first token has expired by the server's clock.
       const begun = Date.now();
       for (let id = 0; Date.now() - begun < 9_000; id += 1) {
         await short.insert("n.t", { id });
@@ -381,7 +381,7 @@ test("the client runs in a worker", async () => {
   await page.close();
 });
 
-test("one commit is one call, with the rows of one moment", async () => {
+test("each commit is delivered in one call, as a consistent snapshot", async () => {
   const page = await chat();
   const told = await page.evaluate(async () => {
     await client.query(

@@ -74,7 +74,7 @@ test("raw results keep their arrays, and small values still fit other column typ
   expect(answer.results[0]?.rows).toEqual([[[1, 2], [1, 2], "[1,2]"]]);
 });
 
-test("a server that ignores the request for base64 is understood", async () => {
+test("the client works with a server that ignores the request for base64", async () => {
   const ignored = clientWith({
     fetch: (url, init) => {
       const headers = new Headers(init?.headers);

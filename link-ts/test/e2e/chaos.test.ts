@@ -1,9 +1,9 @@
-// Live rows while tokens end, connections are cut and the server is killed.
+// Tests live queries while tokens expire, connections drop and the server is killed.
 //
-// I6: at each quiet point the rows of every live query are those of SELECT; no row is there twice; a gap that the
-// server could not fill shows as a resync, and as one.
+// I6: whenever the system is idle, every live query has the same rows as SELECT, and no row appears twice. A gap that
+// the server cannot fill causes exactly one resync.
 //
-// KALAMDB_LONG_TESTS=1: ten minutes with 500 cuts and 3 restarts.
+// With KALAMDB_LONG_TESTS=1, it runs for ten minutes, with 500 dropped connections and 3 restarts.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import {
   Auth,
@@ -22,14 +22,14 @@ const isLong = process.env.KALAMDB_LONG_TESTS === "1";
 const ROUNDS = isLong ? 50 : 4;
 const CUTS_A_ROUND = isLong ? 10 : 5;
 const RESTARTS = isLong ? 3 : 1;
-/** Of one round, in ms; there is no bound on how long it really takes. */
+/** The nominal duration of one round, in milliseconds. A round may take longer. */
 const ROUND_MS = isLong ? 12_000 : 2_000;
 const TOKEN_SECONDS = 5;
 const SEED = Number(process.env.KALAM_SEED ?? 1);
 const ROOMS = ["a", "b", "c", "d"];
 const KEYS = 60;
 
-/** Twenty live queries: filters, windows, columns, everything. */
+/** Twenty live queries that cover filters, LIMIT windows, projections and whole tables. */
 const QUERIES: { sql: string; params: unknown[]; isOrdered: boolean }[] = [
   { sql: "SELECT * FROM chaos.t", params: [], isOrdered: false },
   {
@@ -98,7 +98,7 @@ afterAll(async () => {
   await server.dispose();
 });
 
-/** Some change, or none if there is nothing to change. */
+/** Makes a random change, unless there is no row to change. */
 async function write(random: Random): Promise<void> {
   const id = random.below(KEYS);
   const [room, n] = [random.pick(ROOMS), random.below(100)];
@@ -127,13 +127,13 @@ async function write(random: Random): Promise<void> {
   }
 }
 
-/** In the middle of writing. */
+/** Kills and restarts the server while writes are in flight. */
 async function restart(): Promise<void> {
   await server.stop("SIGKILL");
   await server.start();
 }
 
-/** While there is no server, writes are lost, or their answers are. */
+/** Ignores UNREACHABLE, because writes or their responses are lost while the server is down. */
 function lost(error: unknown): void {
   if (!(error instanceof KalamError && error.code === "UNREACHABLE"))
     throw error;
@@ -144,7 +144,7 @@ const shown = (row: Row) => {
   return JSON.stringify(columns, Object.keys(columns).sort());
 };
 
-/** Rows of the query that the live one also has: it has the key besides. */
+/** Returns the rows that SELECT finds for a query, serialized for comparison with its live rows. */
 async function selected(index: number): Promise<string[]> {
   const { sql, params, isOrdered } = QUERIES[index] as (typeof QUERIES)[0];
   const rows = (await writer.query(sql, params)).rows().map(shown);
@@ -156,7 +156,7 @@ function current(live: LiveQuery, index: number): string[] {
   return QUERIES[index]?.isOrdered ? rows : rows.sort();
 }
 
-/** Waits until nothing is on its way, and compares. */
+/** Waits until nothing is in flight, then compares the rows. */
 async function compare(lives: LiveQuery[]): Promise<void> {
   for (const [index, live] of lives.entries()) {
     const wanted = await selected(index);
@@ -174,10 +174,10 @@ async function compare(lives: LiveQuery[]): Promise<void> {
 const table = async () =>
   (await writer.query("SELECT * FROM chaos.t")).rows().map(shown).sort();
 
-/** A table by its events alone: what a user of `subscribe` has. */
+/** A table reconstructed from events alone, as a user of `subscribe` would do. */
 class Ledger {
   readonly rows = new Map<unknown, Row>();
-  /** Changes that said what was known already. */
+  /** Changes that repeated something already received. */
   repeated = 0;
   resyncs = 0;
   #loading: Map<unknown, Row> | undefined = new Map();
@@ -262,7 +262,7 @@ test(
     }
     expect(disconnects).toBeGreaterThan(0);
     expect(ledger.repeated).toBe(0);
-    // Nothing here is beyond what the server can fill.
+    // The server can fill every gap in this test.
     expect(ledger.resyncs).toBe(0);
     console.log(
       `${ROUNDS} quiet points, ${ROUNDS * CUTS_A_ROUND} cuts, ${disconnects} lost connections, ${RESTARTS} restarts`,
@@ -271,7 +271,7 @@ test(
   Number.POSITIVE_INFINITY,
 );
 
-test("i6 a gap that the server cannot fill is one resync", async () => {
+test("i6 a gap that the server cannot fill causes one resync", async () => {
   const ledger = new Ledger();
   const end = await client.subscribe("chaos.t", (event) => ledger.take(event));
   await until(() => client.isConnected() && ledger.rows.size > 0, "rows");

@@ -1,4 +1,4 @@
-// docs/examples/chat as its README says, with two people at it, and a stranger.
+// Runs docs/examples/chat as its README describes, with two participants and an outsider.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,7 +24,7 @@ let pages: Pages;
 let browser: Browser;
 let assistant: ChildProcess;
 
-/** Tokens end several times during a test. */
+/** A lifetime short enough for tokens to expire several times during a test. */
 const TOKEN_SECONDS = 6;
 const OFFLINE_SECONDS = process.env.KALAMDB_LONG_TESTS ? 60 : TOKEN_SECONDS + 1;
 
@@ -57,7 +57,7 @@ function startAssistant(): void {
   );
 }
 
-/** Resolves with its exit code. */
+/** Resolves to the process's exit code. */
 function stopAssistant(signal: NodeJS.Signals): Promise<number | null> {
   const ended = new Promise<number | null>((resolve) =>
     assistant.once("exit", resolve),
@@ -102,7 +102,7 @@ async function say(page: Page, body: string): Promise<void> {
   await page.press(".composer input", "Enter");
 }
 
-/** What stands in the bubbles, without the time. */
+/** Returns the text of the message bubbles, without timestamps. */
 const lines = (page: Page) =>
   page.$$eval(".bubble", (bubbles) =>
     bubbles.map((bubble) =>
@@ -131,7 +131,7 @@ async function createRoom(page: Page, name: string): Promise<void> {
   await page.waitForSelector(`h2:text-is("# ${name}")`);
 }
 
-/** Keeps every frame and every answer that a page receives. */
+/** Records every frame and response that a page receives. */
 class Received {
   readonly frames: string[] = [];
   readonly #answers: Promise<string>[] = [];
@@ -144,7 +144,7 @@ class Received {
     );
     page.on("requestfinished", (request) => {
       const text = request.response().then((answer) => answer?.text() ?? "");
-      // One that cannot be read fails `all`, unless it came after the test, when the page was closed.
+      // An unreadable response fails `all`, unless it arrived after the test had closed the page.
       text.catch(() => {});
       this.#answers.push(text);
     });
@@ -155,7 +155,7 @@ class Received {
   }
 }
 
-/** A client of that user, without the page. */
+/** Creates a client for the user, outside the page. */
 function clientOf(user: keyof typeof people) {
   const auth = Auth.basic(user, people[user]);
   return createClient({ url: server.url, auth, namespace: "chat_app" });
@@ -170,9 +170,9 @@ const PRIVATE = [
   "typing",
 ];
 
-/** Has the page ask for more than it does by itself: it follows all tables whole, and `readAll` queries them. */
+/** Makes the page request more than the app does: it follows every table in full, and `readAll` queries them. */
 async function askForEverything(page: Page, user: keyof typeof people) {
-  // As text, since vitest rewrites `import`.
+  // Pass the code as a string, because vitest rewrites `import`.
   await page.evaluate(`import("/link.js").then(async ({ Auth, createClient }) => {
     const client = createClient({ url: "${server.url}", namespace: "chat_app", auth: Auth.basic("${user}", "${people[user]}") });
     const tables = ${JSON.stringify(PRIVATE)};
@@ -182,14 +182,14 @@ async function askForEverything(page: Page, user: keyof typeof people) {
   return () => page.evaluate<number[]>("readAll()");
 }
 
-test("the types of the tables are those that the shell writes", () => {
+test("the table types match those that the CLI generates", () => {
   const written = server.shell("gen", "ts", "--namespace", "chat_app");
   expect(readFileSync(join(example, "src/schema.ts"), "utf8").trim()).toBe(
     written.trim(),
   );
 });
 
-test("two people chat, see each other type, and go on through a restart of the server", async () => {
+test("two users chat, see each other typing, and resume after a server restart", async () => {
   const [anna, ben] = [await signIn("anna"), await signIn("ben")];
   await say(anna, "Where shall we go this summer?");
   await shows(ben, 1);
@@ -204,7 +204,7 @@ test("two people chat, see each other type, and go on through a restart of the s
   await ben.waitForFunction(
     () => document.querySelector(".typing")?.textContent === "",
   );
-  // Rows of a STREAM table end by themselves.
+  // Rows of a STREAM table expire automatically.
   await ben.type(".composer input", "Hm");
   await anna.waitForSelector(".typing:has-text('ben is typing')");
   await anna.waitForFunction(
@@ -237,7 +237,7 @@ test("two people chat, see each other type, and go on through a restart of the s
   expect(await lines(anna)).toEqual([]);
 });
 
-test("who is offline for longer than a token lasts misses nothing, and the assistant answers", {
+test("a user who is offline beyond the token lifetime misses nothing, and the assistant replies", {
   timeout: 240_000,
 }, async () => {
   const proxy = new FaultyProxy(server.url);
@@ -273,7 +273,7 @@ test("who is offline for longer than a token lasts misses nothing, and the assis
   await sees("assistant, ben");
 });
 
-test("10,000 older messages come by scrolling, each once, and stay live", {
+test("scrolling loads 10,000 older messages, each once, and they stay live", {
   timeout: 240_000,
 }, async () => {
   const count = 10_000;
@@ -299,7 +299,7 @@ test("10,000 older messages come by scrolling, each once, and stay live", {
   await screenshot(page, "chat-history");
 });
 
-test("a private room: two share it, and a stranger's browser receives nothing of it", {
+test("two users share a private room, and an outsider's browser receives none of it", {
   timeout: 240_000,
 }, async () => {
   const [toBen, toCleo] = [new Received(), new Received()];
@@ -330,7 +330,7 @@ test("a private room: two share it, and a stranger's browser receives nothing of
   await shows(ben, 3);
   const answer = "First said by anna: “The cake hides in the boathouse”";
   expect((await lines(ben)).at(-1)).toBe(answer);
-  // It came piece by piece.
+  // The reply was streamed in chunks.
   expect(toBen.frames.some((frame) => frame.includes('"body":"First"'))).toBe(
     true,
   );
@@ -364,7 +364,7 @@ test("a private room: two share it, and a stranger's browser receives nothing of
   ).toBe(0);
   await screenshot(cleo, "chat-stranger");
 
-  // What is hers comes after all that, on the same sockets. It is the only row that they ever had.
+  // The outsider's own row arrives last, on the same sockets, and is the only row that they ever received.
   await createRoom(ben, "book-club");
   await fill(ben, "User name", "cleo");
   await cleo.waitForSelector(".invitations:has-text('book-club')");
@@ -407,7 +407,7 @@ test("a private room: two share it, and a stranger's browser receives nothing of
   await screenshot(ben, "chat-phone");
 });
 
-test("nobody lets themselves into a room, or writes for another", async () => {
+test("users cannot add themselves to a room or write as another user", async () => {
   const [anna, ben, cleo] = [
     clientOf("anna"),
     clientOf("ben"),
@@ -462,7 +462,7 @@ test("nobody lets themselves into a room, or writes for another", async () => {
   expect(await anna.update("messages", message, { body: "later" })).toBe(0);
 });
 
-test("a question has one answer, if the assistant dies over it and if it comes again", async () => {
+test("a question gets one reply, even if the assistant crashes or the message is redelivered", async () => {
   const anna = await signIn("anna");
   await createRoom(anna, "counting");
   const long = Array.from({ length: 120 }, (_, index) => `n${index}`).join(" ");
@@ -500,7 +500,7 @@ test("a question has one answer, if the assistant dies over it and if it comes a
   expect(JSON.parse(answers())).toEqual(before);
 });
 
-test("a wrong password is told", async () => {
+test("a wrong password shows an error", async () => {
   const page = await browser.newPage();
   await page.goto(`${pages.url}/?server=${encodeURIComponent(server.url)}`);
   await page.fill("input[name=user]", "anna");

@@ -35,7 +35,7 @@ interface Message {
 }
 
 describe("queries", () => {
-  test("values of every type come back", async () => {
+  test("values of every type round-trip", async () => {
     await client.query(`CREATE TABLE chat.everything (
       id BIGINT PRIMARY KEY, b BOOLEAN, s SMALLINT, i INT, f FLOAT, d DOUBLE, n DECIMAL(20,4), t TEXT,
       ts TIMESTAMP, dt DATETIME, da DATE, ti TIME, j JSON, by BYTES, u UUID, e EMBEDDING(3)
@@ -99,7 +99,7 @@ describe("queries", () => {
     ]);
   });
 
-  test("rows are inserted, updated and deleted by objects", async () => {
+  test("the object helpers insert, update and delete rows", async () => {
     await client.insert("chat.messages", [
       { id: 101n, room: "crud", body: "one" },
       { id: 102n, room: "crud", body: null },
@@ -161,7 +161,7 @@ describe("queries", () => {
     await lost.disconnect();
   });
 
-  test("a signal ends a call", async () => {
+  test("a signal aborts a call", async () => {
     const abort = new AbortController();
     const running = client.query(
       "SELECT count(*) FROM generate_series(1, 2000000000)",
@@ -191,7 +191,7 @@ describe("queries", () => {
     });
   });
 
-  test("statements run for another user", async () => {
+  test("statements run on behalf of another user", async () => {
     await client.query(
       "CREATE USER 'al''ice' WITH PASSWORD 'Secret-123!' ROLE 'user'",
     );
@@ -218,7 +218,7 @@ describe("queries", () => {
   });
 });
 
-test("a function that names another user changes who the client is", async () => {
+test("the auth function can switch the client to another user", async () => {
   await client.query(
     "CREATE TABLE chat.private (id BIGINT PRIMARY KEY) WITH (TYPE='USER')",
   );
@@ -286,7 +286,7 @@ describe("live queries", () => {
     expect(client.getSubscriptionCount()).toBe(0);
   });
 
-  test("iteration sees the last state, and ends with the loop", async () => {
+  test("iteration sees the latest state, and leaving the loop closes the query", async () => {
     const live = client.live<Message>(
       "SELECT * FROM chat.messages WHERE room = 'loop'",
     );
@@ -300,7 +300,7 @@ describe("live queries", () => {
     expect(live.isClosed).toBe(true);
   });
 
-  test("columns of the key and the order have values, selected or not", async () => {
+  test("key and ORDER BY columns are converted even if they are not selected", async () => {
     await client.query(
       "CREATE TABLE chat.notes (id BIGINT PRIMARY KEY, at TIMESTAMP, body TEXT) WITH (TYPE='SHARED')",
     );
@@ -320,7 +320,7 @@ describe("live queries", () => {
     end();
   });
 
-  test("a window is kept", async () => {
+  test("a LIMIT window is maintained", async () => {
     const live = client.live<Message>(
       "SELECT id FROM chat.messages WHERE room = 'window' ORDER BY id DESC LIMIT 2",
     );
@@ -332,13 +332,13 @@ describe("live queries", () => {
     live.close();
   });
 
-  test("what cannot be kept live fails with the server's code", async () => {
+  test("an unsupported live query fails with the server's code", async () => {
     const live = client.live("SELECT * FROM chat.nothing");
     await expect(live.ready()).rejects.toMatchObject({ code: "NOT_FOUND" });
     expect(live.status).toBe("failed");
   });
 
-  test("events are those of the protocol", async () => {
+  test("events match the protocol", async () => {
     for (let id = 500n; id < 505n; id += 1n)
       await client.insert("chat.messages", { id, room: "events", body: "" });
     const events: SubscriptionEvent<Message>[] = [];
@@ -381,7 +381,7 @@ describe("live queries", () => {
   });
 });
 
-test("rows go on through a restart of the server", async () => {
+test("a live query resumes after a server restart", async () => {
   const own = await TestServer.start();
   const link = createClient({
     url: own.url,

@@ -1,4 +1,4 @@
-// Workers of topics against a real server.
+// Tests topic consumers against a real server.
 import { spawnSync } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -34,7 +34,7 @@ const IS_LONG = !!process.env.KALAMDB_LONG_TESTS;
 
 let server: TestServer;
 let root: KalamClient;
-/** Of the test's table, and of its topic. */
+/** The name of the test's table and topic. */
 let name = "";
 let tests = 0;
 
@@ -93,7 +93,7 @@ async function distant() {
   return { far, proxy, sent, count };
 }
 
-/** Begins a worker, and returns a function that stops it. */
+/** Starts a consumer and returns a function that stops it. */
 function work<T = Note>(
   handler: TopicHandler<T>,
   options: Partial<ConsumeOptions<T>> = {},
@@ -126,7 +126,7 @@ const groupHas = (condition: string) =>
     condition,
   );
 
-/** What a handler waits for until the test opens it. */
+/** A gate that blocks a handler until the test opens it. */
 function gate() {
   let open = () => {};
   const opened = new Promise<void>((resolve) => {
@@ -135,7 +135,7 @@ function gate() {
   return { open, opened };
 }
 
-test("rows have the values of a query, also after their table has changed or gone", async () => {
+test("rows are converted as in queries, even after their table is altered or dropped", async () => {
   const events: TopicEvent[] = [];
   const stop = work<Record<string, unknown>>((event) => events.push(event));
   await write("ada", 1);
@@ -183,7 +183,7 @@ test("rows have the values of a query, also after their table has changed or gon
   expect(cells[1]).toBe(String(big));
 });
 
-test("users are handled at the same time, as many as may, and each in order", async () => {
+test("users are handled concurrently up to the limit, each in order", async () => {
   for (const user of USERS) await write(user, 1, 2, 3, 4, 5);
   const { open, opened } = gate();
   const running = new Set<string>();
@@ -206,7 +206,7 @@ test("users are handled at the same time, as many as may, and each in order", as
   expect([...seen.values()]).toEqual(USERS.map(() => [1, 2, 3, 4, 5]));
 });
 
-test("a message whose handler throws comes again, before the next of its user", async () => {
+test("a message whose handler throws is redelivered before the user's next message", async () => {
   const { far, sent } = await distant();
   await write("user0", 1, 2);
   const seen: string[] = [];
@@ -232,7 +232,7 @@ test("a message whose handler throws comes again, before the next of its user", 
   ]);
 });
 
-test("a stop lets handlers end, acknowledges them, and gives back what comes later", async () => {
+test("stopping lets handlers finish, acknowledges them, and nacks later messages", async () => {
   const { far, count } = await distant();
   await far.connect();
   await write("user0", 1);
@@ -264,7 +264,7 @@ test("a stop lets handlers end, acknowledges them, and gives back what comes lat
   expect(events.map(({ signal }) => signal.aborted)).toEqual([false]);
 });
 
-test("a lost connection aborts a handler, and its message waits for it to end", async () => {
+test("a lost connection aborts a handler, and the redelivery waits for it to finish", async () => {
   const { far, proxy } = await distant();
   await write("user0", 1, 2);
   const { open, opened } = gate();
@@ -299,7 +299,7 @@ test("a lost connection aborts a handler, and its message waits for it to end", 
   ]);
 });
 
-test("an acknowledgement without an answer is sent again", async () => {
+test("an acknowledgement without a response is resent", async () => {
   const { far, proxy, count } = await distant();
   await write("user0", 1);
   proxy.losesAnswerWith = "Acknowledged";
@@ -337,7 +337,7 @@ test("a late acknowledgement leaves the message of a re-created topic alone", as
   await groupHas("lag = 1");
 });
 
-test("a long handler keeps its message, and is aborted when that is gone", {
+test("a slow handler extends its lease, and is aborted when the lease is lost", {
   timeout: 240_000,
 }, async () => {
   vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
@@ -356,7 +356,7 @@ test("a long handler keeps its message, and is aborted when that is gone", {
     far,
   );
   await until(() => events.length === 1, "the handler");
-  // The long form outlasts the minute for which the server waits.
+  // The long variant runs beyond the one-minute lease.
   for (let round = 1; round <= 4; round += 1) {
     if (IS_LONG) await sleep(20_000);
     vi.advanceTimersByTime(20_000);
@@ -370,7 +370,7 @@ test("a long handler keeps its message, and is aborted when that is gone", {
   expect([events.length, count("ACK"), vi.getTimerCount()]).toEqual([1, 0, 0]);
 });
 
-test("workers lose nothing and keep the order through cut connections and a crash of the server", async () => {
+test("consumers lose nothing and keep the order across dropped connections and a server crash", async () => {
   const each = IS_LONG ? 500 : 30;
   const ids = Array.from({ length: each }, (_, index) => index + 1);
   for (const user of USERS) await write(user, ...ids);
@@ -403,7 +403,7 @@ test("workers lose nothing and keep the order through cut connections and a cras
   }
 });
 
-test("a worker goes on when the server refuses messages for coming too fast", async () => {
+test("a consumer continues after being rate limited", async () => {
   const strict = await TestServer.start({
     KALAMDB_SERVER_BEHIND_PROXY: "true",
     KALAMDB_WEBSOCKET_MESSAGES_PER_SECOND: "5",
@@ -426,7 +426,7 @@ test("a worker goes on when the server refuses messages for coming too fast", as
   expect(seen).toEqual([1, 2, 3, 4, 5, 6]);
 });
 
-test("a group may begin at the end, and rests while its client is disconnected", async () => {
+test("a group can start at the latest offset, and pauses while its client is disconnected", async () => {
   await write("user0", 1);
   const client = connect();
   const seen: number[] = [];
@@ -442,7 +442,7 @@ test("a group may begin at the end, and rests while its client is disconnected",
   expect(seen).toEqual([2]);
 });
 
-test("what does not pass ends it", async () => {
+test("an error that is not retryable stops the consumer", async () => {
   const fails = (
     code: string,
     client: KalamClient,
@@ -476,7 +476,7 @@ test("what does not pass ends it", async () => {
   await dropped;
 });
 
-test("a program of Node runs while it consumes, and ends when it has stopped", async () => {
+test("a Node process stays alive while it consumes, and exits once stopped", async () => {
   await write("user0", 1);
   const link = new URL("../../dist/node.js", import.meta.url);
   const program = `import { Auth, createClient } from "${link}";

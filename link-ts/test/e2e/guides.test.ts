@@ -1,4 +1,4 @@
-// The guides run as they stand: their SQL, and then their TypeScript as one program, which prints what its comments say.
+// Runs each guide's SQL, then its TypeScript as one program, and compares the output with the code's comments.
 import { expect, onTestFinished, test } from "vitest";
 import { blocksOf, runProgram } from "../support/documents.js";
 import { TestServer } from "../support/server.js";

@@ -1,4 +1,4 @@
-// The hooks in React in Chromium, in StrictMode, which mounts everything twice.
+// Tests the React hooks in Chromium. The page uses StrictMode, which mounts everything twice.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { build } from "esbuild";
@@ -12,7 +12,7 @@ import { launch, open, Pages } from "../support/pages.js";
 import { TestServer, until } from "../support/server.js";
 
 declare global {
-  // What the page gives to the tests.
+  // The globals that the page exposes to the tests.
   var client: KalamClient;
   var shown: string[];
 }
@@ -104,7 +104,7 @@ const shows = (page: Page, id: string, text: string) =>
     [id, text],
   );
 
-test("useLiveQuery follows its rows and its parameters, and ends with the component", async () => {
+test("useLiveQuery tracks its rows and parameters, and closes on unmount", async () => {
   const { page, errors } = await open(browser, pages.url);
   await shows(page, "live", "one");
   await page.click("#add");
@@ -114,7 +114,7 @@ test("useLiveQuery follows its rows and its parameters, and ends with the compon
   const shown = await page.evaluate(() => globalThis.shown);
   expect(shown).toContain("attic loading one");
   expect(shown).not.toContain("attic loading undefined");
-  // One for the component that is there, one for the failed query.
+  // One subscription for the mounted component, and one for the failed query.
   const count = () => page.evaluate(() => client.getSubscriptionCount());
   const before = await count();
   await page.click("#leave");
@@ -130,7 +130,7 @@ test("parameters that are objects are compared by their values", async () => {
   await page.close();
 });
 
-test("rows of before a hidden Activity are not said to be live", async () => {
+test("rows from before an Activity was hidden are not reported as live", async () => {
   const { page } = await open(browser, pages.url);
   await shows(page, "shelf", "live 0");
   const count = () => page.evaluate(() => client.getSubscriptionCount());
@@ -150,7 +150,7 @@ test("rows of before a hidden Activity are not said to be live", async () => {
   await page.close();
 });
 
-test("useQuery runs once, and again when it is told", async () => {
+test("useQuery runs once, and again on refetch", async () => {
   const { page } = await open(browser, pages.url);
   const rows = () =>
     page.evaluate(
@@ -172,7 +172,7 @@ test("useQuery runs once, and again when it is told", async () => {
   await page.close();
 });
 
-test("useQuery shows no rows of other parameters", async () => {
+test("useQuery never shows rows for other parameters", async () => {
   const { page } = await open(browser, pages.url);
   await shows(page, "chosen", "lobby one");
   await page.click("#room");
@@ -189,7 +189,7 @@ test("errors arrive with their codes", async () => {
   await page.close();
 });
 
-test("the component of the README shows rows and deletes them", async () => {
+test("the README's component shows and deletes rows", async () => {
   const { page, errors } = await open(browser, `${pages.url}/readme.html`);
   await page.waitForSelector("li");
   expect(await page.textContent("ul")).toBe("Mountains?");

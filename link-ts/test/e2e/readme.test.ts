@@ -1,4 +1,4 @@
-// The code of README.md, and then of docs/sdk/javascript.md, runs as it stands there.
+// Runs the code blocks of README.md and then of docs/sdk/javascript.md.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import * as link from "../../dist/node.js";
 import { blocksOf, runProgram } from "../support/documents.js";

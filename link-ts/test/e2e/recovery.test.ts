@@ -81,7 +81,7 @@ test("a wrong password is not retried, and a successful query resumes the live q
   });
   await using live = client.live(SQL);
   await expect(live.ready()).rejects.toThrow();
-  // Another client's retries show that the time for one has passed.
+  // Another client's retries prove that a retry would have been due by now.
   let retries = 0;
   const other = clientWith({
     auth: () => {

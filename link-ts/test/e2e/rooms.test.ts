@@ -1,4 +1,4 @@
-// Each kind of subscription, when its user joins and leaves rooms.
+// Tests each kind of subscription under row-level security, as its user joins and leaves chat rooms.
 import { createCollection } from "@tanstack/db";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import {
@@ -83,7 +83,7 @@ async function newcomer() {
 const becomes = <T>(read: () => T | Promise<T>) =>
   expect.poll(read, { timeout: 60_000, interval: 10 });
 
-test("live rows, follow and a collection gain and lose rooms, also while offline", async () => {
+test("live rows, follow and a collection reflect joined and left rooms, even while offline", async () => {
   const { client, join, leave, offline } = await newcomer();
   const sql = "SELECT * FROM app.notes";
   const reasons = new Set<string>();
@@ -125,7 +125,7 @@ test("live rows, follow and a collection gain and lose rooms, also while offline
   expect([...reasons]).toEqual(["rights_changed"]);
 });
 
-test("a collection rolls back what no policy allows", async () => {
+test("a collection rolls back writes that no policy allows", async () => {
   const { name, client, join } = await newcomer();
   await join("c");
   await root.insert("app.notes", { room: "c", id: 4, author: "x" });
@@ -181,7 +181,7 @@ function watch(client: KalamClient, options: Partial<LiveListOptions<Note>>) {
   return { list, lengths, has };
 }
 
-test("a list takes one page of a room that is joined, and has no more of one that is left", async () => {
+test("a list loads one page of a joined room, and has no more pages after leaving", async () => {
   const { client, join, leave, offline } = await newcomer();
   const { list, lengths, has } = watch(client, {
     where: "room = $1",
@@ -220,7 +220,7 @@ test("a list of several rooms keeps its length when another is joined", async ()
   expect(list.state().rows.map(({ id }) => id)).toEqual([1, 2, ...long]);
 });
 
-test("presence outlasts other rooms, and goes when its own is left", async () => {
+test("presence survives changes to other rooms, and is removed when its own room is left", async () => {
   const { name, client, join, leave } = await newcomer();
   await join("a");
   const errors: KalamError[] = [];

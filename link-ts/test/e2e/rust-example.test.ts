@@ -12,7 +12,7 @@ const example = join(
   "../../../docs/examples/rust-browser",
 );
 
-test("two pages in Rust share notes through a restart of the server", {
+test("two Rust pages share notes across a server restart", {
   timeout: 900_000,
 }, async () => {
   const server = await TestServer.start();

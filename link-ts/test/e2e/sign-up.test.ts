@@ -1,4 +1,4 @@
-// The code of docs/sdk/users.md, as it stands there.
+// Runs the code blocks of docs/sdk/users.md.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -80,7 +80,7 @@ async function post(
   });
 }
 
-/** Who a client is, which must be the same over HTTP and on its socket. */
+/** Returns the client's user, which must be the same over HTTP and over the WebSocket. */
 async function userOf(client: KalamClient): Promise<unknown> {
   try {
     const row = await client.queryOne("SELECT CURRENT_USER() AS name");
@@ -93,7 +93,7 @@ async function userOf(client: KalamClient): Promise<unknown> {
   }
 }
 
-/** A tab that has the cookie of this answer. */
+/** Creates a client that acts as a tab with the cookie from this response. */
 function tab(signedIn: Response): KalamClient {
   const cookie = signedIn.headers.get("set-cookie")?.split(";")[0];
   return createClient({
@@ -160,7 +160,7 @@ test("a provider's token is exchanged for a session", async () => {
   expect(await userOf(client)).toBe("id:7");
 });
 
-test("an API key is a token to the client and to the shell", async () => {
+test("an API key works as a token in the client and the CLI", async () => {
   const client = createClient({ url: server.url, auth: Auth.jwt(key) });
   expect(await userOf(client)).toBe("backend");
   const printed = execFileSync(

@@ -1,4 +1,4 @@
-// What a client keeps and counts, and who it is, against a real server.
+// Tests subscription bookkeeping, authentication and failover against a real server.
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -41,7 +41,7 @@ const ids = (events: SubscriptionEvent<{ id: number }>[]) =>
   );
 
 describe("subscriptions", () => {
-  test("of the same SQL are two, and end one by one or together", async () => {
+  test("with the same SQL are independent, and close individually or together", async () => {
     const sql = "SELECT * FROM n.t WHERE id < 10";
     const [one, two] = [client.live(sql), client.live(sql)];
     await Promise.all([one.ready(), two.ready()]);
@@ -59,7 +59,7 @@ describe("subscriptions", () => {
     expect(client.getSubscriptionCount()).toBe(0);
   });
 
-  test("begin after the seq that they are given", async () => {
+  test("resume after the given sequence number", async () => {
     const live = client.live<{ id: number }>("SELECT * FROM n.t");
     await live.ready();
     const from = client.getLastSeqId(live.id);
@@ -86,8 +86,8 @@ describe("subscriptions", () => {
     live.close();
   });
 
-  test("that the server ended make room for others", async () => {
-    // More than a client may have at a time.
+  test("that the server closed no longer count towards the limit", async () => {
+    // More than the number of concurrent subscriptions that a client may have.
     for (let n = 0; n < 1_050; n += 50)
       await Promise.all(
         Array.from({ length: 50 }, () =>
@@ -112,7 +112,7 @@ describe("subscriptions", () => {
   });
 });
 
-test("a program ends when it has disconnected, though rows are still to expire", async ({
+test("a process exits after disconnect, even with rows that have yet to expire", async ({
   signal,
 }) => {
   await client.query(
@@ -135,7 +135,7 @@ test("a program ends when it has disconnected, though rows are still to expire",
   expect(stdout).toBe("1\n");
 });
 
-test("a function is asked for a token on each dial, and again if it is refused", async () => {
+test("the auth function is called for each connection, and again after a rejection", async () => {
   const answer = await fetch(`${server.url}/v1/api/auth/login`, {
     method: "POST",
     headers: { "content-type": "application/json" },
@@ -162,7 +162,7 @@ test("a function is asked for a token on each dial, and again if it is refused",
   await proxy.stop();
 });
 
-test("a token that is none is refused with its code", async () => {
+test("a malformed token is rejected with its error code", async () => {
   const stranger = createClient({ url: server.url, auth: Auth.jwt("none") });
   const errors: string[] = [];
   stranger.onError(({ code }) => errors.push(code));
@@ -172,7 +172,7 @@ test("a token that is none is refused with its code", async () => {
   expect(errors).toEqual(["INVALID_CREDENTIALS"]);
 });
 
-test("a client goes on at the next server when one is lost", async () => {
+test("a client fails over to the next server", async () => {
   const proxies = [new FaultyProxy(server.url), new FaultyProxy(server.url)];
   for (const proxy of proxies) await proxy.start();
   const both = createClient({

@@ -1,4 +1,4 @@
-// Collections of TanStack DB against a real server.
+// Tests TanStack DB collections against a real server.
 import {
   type Collection,
   createCollection,
@@ -69,7 +69,7 @@ beforeEach(async () => {
 const add = (id: bigint, room: string, body: string) =>
   elsewhere.insert(table, { id, room, body });
 
-/** A collection whose first rows are there. */
+/** Creates a collection and waits for its initial rows. */
 async function follow(
   config: Partial<KalamCollectionConfig<Message>> = {},
 ): Promise<Messages> {
@@ -97,8 +97,8 @@ const shows = (messages: Messages, wanted: Record<string, string | null>) =>
     `${JSON.stringify(wanted)}, but ${JSON.stringify(bodies(messages))}`,
   );
 
-describe("what comes from the server", () => {
-  test("the initial rows are there once it is ready", async () => {
+describe("reads", () => {
+  test("the initial rows are present once the collection is ready", async () => {
     const messages = await follow();
     expect(messages.status).toBe("ready");
     expect(bodies(messages)).toEqual({ 1: "one", 2: "two", 3: "three" });
@@ -117,7 +117,7 @@ describe("what comes from the server", () => {
     await shows(messages, { 1: "one", 2: "TWO", 3: "three" });
   });
 
-  test("a delete elsewhere takes the row away", async () => {
+  test("a delete elsewhere removes the row", async () => {
     const messages = await follow();
     await elsewhere.delete(table, { id: 2n });
     await shows(messages, { 1: "one", 3: "three" });
@@ -132,7 +132,7 @@ describe("what comes from the server", () => {
     await shows(messages, { 1: "one", 3: "three" });
   });
 
-  test("a table that is not there fails, and says why", async () => {
+  test("a missing table fails with the server's error", async () => {
     const messages = createCollection(
       kalamCollectionOptions<Message>({
         client: here,
@@ -147,8 +147,8 @@ describe("what comes from the server", () => {
   });
 });
 
-describe("what is written", () => {
-  test("an insert shows at once, and is the stored row when it is confirmed", async () => {
+describe("writes", () => {
+  test("an insert is optimistic, and is replaced by the stored row", async () => {
     const messages = await follow();
     const shown: (string | null | undefined)[] = [];
     messages.subscribeChanges(() => shown.push(messages.get("5")?.body));
@@ -156,7 +156,7 @@ describe("what is written", () => {
     expect(messages.has("5")).toBe(true);
     await written.isPersisted.promise;
     expect(messages.get("5")).toMatchObject({ room: "lobby", body: "empty" });
-    // It never went away in between.
+    // The row never disappeared in between.
     expect(new Set(shown)).toEqual(new Set([undefined, "empty"]));
     expect(messages.size).toBe(4);
     const stored = await elsewhere.queryOne(
@@ -165,7 +165,7 @@ describe("what is written", () => {
     expect(stored).toEqual({ body: "empty" });
   });
 
-  test("an insert that the server refuses is rolled back", async () => {
+  test("a rejected insert is rolled back", async () => {
     const messages = await follow();
     await add(6n, "cellar", "theirs");
     await shows(messages, { 1: "one", 2: "two", 3: "three", 6: "theirs" });
@@ -178,7 +178,7 @@ describe("what is written", () => {
     expect(bodies(lobby)).toEqual({ 1: "one", 2: "two" });
   });
 
-  test("rows that are inserted together are stored together or not at all", async () => {
+  test("a batch of inserts is atomic", async () => {
     const messages = await follow({ where: "room = 'lobby'" });
     const rows = [7n, 3n].map((id) => ({ id, room: "lobby", body: "" }));
     await expect(
@@ -190,7 +190,7 @@ describe("what is written", () => {
     ).toBeUndefined();
   });
 
-  test("an update shows at once and is confirmed", async () => {
+  test("an update is optimistic, then confirmed", async () => {
     const messages = await follow();
     const written = messages.update(["1", "2"], (drafts) => {
       for (const draft of drafts) draft.body = `${draft.body}!`;
@@ -210,7 +210,7 @@ describe("what is written", () => {
     expect(messages.get("1")).toMatchObject({ room: "attic", body: null });
   });
 
-  test("an update that the server refuses is rolled back", async () => {
+  test("a rejected update is rolled back", async () => {
     const messages = await follow();
     const written = messages.update("1", (draft) => {
       draft.room = null as unknown as string;
@@ -221,7 +221,7 @@ describe("what is written", () => {
     expect(messages.get("1")).toMatchObject({ room: "lobby" });
   });
 
-  test("an update that moves a row out of the filter takes it away", async () => {
+  test("an update that moves a row out of the filter removes it", async () => {
     const messages = await follow({ where: "room = $1", params: ["lobby"] });
     const moved = messages.update("2", (draft) => {
       draft.room = "attic";
@@ -230,14 +230,14 @@ describe("what is written", () => {
     await shows(messages, { 1: "one" });
   });
 
-  test("an insert that the filter leaves out does not stay", async () => {
+  test("an insert that does not match the filter is removed", async () => {
     const messages = await follow({ where: "room = $1", params: ["lobby"] });
     await messages.insert({ id: 8n, room: "attic", body: "" }).isPersisted
       .promise;
     expect(bodies(messages)).toEqual({ 1: "one", 2: "two" });
   });
 
-  test("a delete shows at once and is confirmed", async () => {
+  test("a delete is optimistic, then confirmed", async () => {
     const messages = await follow();
     const written = messages.delete(["1", "3"]);
     expect(bodies(messages)).toEqual({ 2: "two" });
@@ -249,7 +249,7 @@ describe("what is written", () => {
   });
 });
 
-describe("writes of one row", () => {
+describe("writes to one row", () => {
   /** Resolves when all of them are stored, and rejects if one is not. */
   const over = (...writes: { isPersisted: { promise: Promise<unknown> } }[]) =>
     Promise.all(writes.map(({ isPersisted }) => isPersisted.promise));
@@ -270,7 +270,7 @@ describe("writes of one row", () => {
     expect(messages.get("1")).toMatchObject({ body: "hello 19" });
   });
 
-  test("may follow its insert at once, and its delete too", async () => {
+  test("can immediately follow its insert or its delete", async () => {
     const messages = await follow();
     const shown: unknown[] = [];
     messages.subscribeChanges(() => shown.push(messages.get("5")?.body));
@@ -281,12 +281,12 @@ describe("writes of one row", () => {
     await over(messages.delete("5"), insert("again"), messages.delete("5"));
     expect(await stored(5n)).toBeUndefined();
     await shows(messages, { 1: "one", 2: "two", 3: "three" });
-    // No state came back after a later one.
+    // No earlier state reappeared after a later one.
     const states = shown.filter((body, index) => body !== shown[index - 1]);
     expect(states).toEqual(["new", "edited", undefined, "again", undefined]);
   });
 
-  test("go on after one that was refused, unless that was its insert", async () => {
+  test("continue after a rejected write, unless it was the insert", async () => {
     const messages = await follow({ where: "room = 'lobby'" });
     const refused = messages.update("1", (draft) => {
       draft.room = null as unknown as string;
@@ -296,7 +296,7 @@ describe("writes of one row", () => {
       code: "CONSTRAINT_VIOLATION",
     });
     expect(await stored(1n)).toEqual({ body: "ONE" });
-    // The key is that of a row which the filter hides.
+    // The key belongs to a row that the filter hides.
     const inserted = messages.insert({ id: 3n, room: "lobby", body: "mine" });
     const deleted = messages.delete("3");
     for (const write of [inserted, deleted])
@@ -322,8 +322,8 @@ describe("writes of one row", () => {
   });
 });
 
-describe("through time", () => {
-  test("it goes on after a restart of the server, with what changed meanwhile", async () => {
+describe("lifecycle", () => {
+  test("a collection resumes after a server restart, with the missed changes", async () => {
     const messages = await follow();
     await here.disconnect();
     await elsewhere.delete(table, { id: 1n });
@@ -335,7 +335,7 @@ describe("through time", () => {
     await shows(messages, { 2: "two", 3: "three", 9: "nine" });
   });
 
-  test("a resync keeps the rows that are still there", async () => {
+  test("a resync keeps the rows that still exist", async () => {
     const messages = await follow();
     const gone: unknown[] = [];
     messages.subscribeChanges((changes) => {
@@ -392,7 +392,7 @@ describe("through time", () => {
     expect(lines()).toEqual(["1 Downstairs", "3 The attic"]);
   });
 
-  test("a composite key tells rows apart", async () => {
+  test("a composite key distinguishes rows", async () => {
     const pairs = `${table}_pairs`;
     await elsewhere.query(
       `CREATE TABLE ${pairs} (a INT, b TEXT, n INT, PRIMARY KEY (a, b)) WITH (TYPE='SHARED')`,
@@ -417,7 +417,7 @@ describe("through time", () => {
     expect(collection.size).toBe(2);
   });
 
-  test("times of one second are different keys", async () => {
+  test("timestamps within the same second are different keys", async () => {
     const moments = `${table}_moments`;
     await elsewhere.query(
       `CREATE TABLE ${moments} (at TIMESTAMP PRIMARY KEY, n INT) WITH (TYPE='SHARED')`,
@@ -439,7 +439,7 @@ describe("through time", () => {
     expect(collection.toArray).toMatchObject([{ n: 5 }]);
   });
 
-  test("a table without a namespace is one of the client's", async () => {
+  test("an unqualified table uses the client's namespace", async () => {
     const inside = createClient({
       url: server.url,
       auth: Auth.basic(server.user, server.password),
@@ -460,7 +460,7 @@ describe("through time", () => {
     await inside.disconnect();
   });
 
-  test("it unsubscribes when it is cleaned up", async () => {
+  test("a collection unsubscribes on cleanup", async () => {
     const before = here.getSubscriptionCount();
     const messages = await follow();
     expect(here.getSubscriptionCount()).toBe(before + 1);
@@ -487,7 +487,7 @@ describe("inserts", () => {
   }
   const keyless = { room: "lobby", body: "new" } as Message;
 
-  test("rows without a key show at once and are replaced by the stored rows", async () => {
+  test("rows without a key appear immediately and are replaced by the stored rows", async () => {
     const messages = await generatingKeys();
     const view = createLiveQueryCollection((q) => q.from({ messages }));
     await view.preload();

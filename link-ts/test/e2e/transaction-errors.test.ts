@@ -29,7 +29,7 @@ test.each([
   });
 });
 
-test("an error of the whole transaction names no statement", async () => {
+test("an error in the transaction as a whole has no statement number", async () => {
   const options = { requestId: "once" };
   await client.transaction(["INSERT INTO t VALUES (7)"], options);
   await expect(client.transaction([insert], options)).rejects.toMatchObject({

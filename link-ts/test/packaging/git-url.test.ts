@@ -1,4 +1,4 @@
-// From a git URL npm installs the root of the repository, whatever `#path:` says.
+// For a git URL, npm installs the repository root and ignores `#path:`.
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 

@@ -1,4 +1,4 @@
-// The packed tarball, installed in a fresh folder, works wherever JavaScript runs: without configuration.
+// Checks that the tarball, installed in an empty directory, works in every supported runtime without configuration.
 import { execFileSync, spawn } from "node:child_process";
 import {
   mkdirSync,
@@ -57,7 +57,7 @@ afterAll(async () => {
   rmSync(folder, { recursive: true, force: true });
 });
 
-/** The first program of the README, with the address and the password of the server. */
+/** The README's first program, with the test server's URL and password. */
 function first(): string {
   const readme = join(import.meta.dirname, "../../README.md");
   const [, code = ""] =
@@ -67,10 +67,10 @@ function first(): string {
     .replace("the password that the server showed", server.password);
 }
 
-/** What it prints; each run adds a row. */
+/** The expected output. Each run adds a row. */
 const PRINTED = /^\[.*'Mountains or the sea\?'.*\]$/s;
 
-/** Connects, creates, inserts, and reads live. */
+/** Connects, creates a table, inserts a row and reads it with a live query. */
 function program(load: string, done: string): string {
   return `${load}
 async function main() {
@@ -266,7 +266,7 @@ test("a runtime that imports the wasm as a module", async () => {
   child.kill();
 });
 
-test("types are found in every way of resolving", () => {
+test("types resolve in every module resolution mode", () => {
   writeFileSync(
     join(folder, "types.ts"),
     `${ESM}
@@ -303,7 +303,7 @@ test("types are found in every way of resolving", () => {
   }
 });
 
-test("Node ends when its last live query is closed", () => {
+test("Node exits when its last live query is closed", () => {
   writeFileSync(
     join(folder, "idle.mjs"),
     first().replace("await client.disconnect();", ""),
@@ -331,7 +331,7 @@ test("core", () => expect(createClient({ url: "${server.url}" }).transaction([["
   expect(JSON.parse(report).numPassedTests).toBe(1);
 });
 
-test("the hooks say that they are for the client", () => {
+test("the React entry point has the use client directive", () => {
   for (const name of ["react.js", "react.cjs"])
     expect(
       readFileSync(join(folder, "node_modules/kalam-link/dist", name), "utf8"),

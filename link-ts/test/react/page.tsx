@@ -1,4 +1,4 @@
-// A page that uses each hook; the tests press its buttons.
+// A page that uses every hook. The tests click its buttons.
 import type { KalamClient } from "kalam-link";
 import {
   KalamProvider,
@@ -10,7 +10,7 @@ import { Activity, StrictMode, useState } from "react";
 import { createRoot } from "react-dom/client";
 
 declare global {
-  /** What some components showed each time that they rendered. */
+  /** The output of selected components on each render. */
   var shown: string[];
 }
 
@@ -51,7 +51,7 @@ function Once() {
   );
 }
 
-/** What it showed for each room is kept. */
+/** Records what it rendered for each room. */
 function Chosen({ room }: { room: string }) {
   const { rows, isLoading } = useQuery<Note>(
     "SELECT * FROM hooks.notes WHERE room = $1 ORDER BY id LIMIT 1",
@@ -72,7 +72,7 @@ function Failing() {
   );
 }
 
-/** Its parameters are new objects each time that it renders. */
+/** Passes new parameter objects on every render. */
 function Objects() {
   const sql = "SELECT * FROM hooks.notes WHERE body = $1";
   const live = useLiveQuery(sql, [{ a: [1] }]);

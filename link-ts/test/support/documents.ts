@@ -1,4 +1,4 @@
-// The code of the documents, run as it stands there.
+// Extracts code blocks from the documentation and runs them.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import * as tanstackDb from "@tanstack/db";
@@ -17,7 +17,10 @@ const AsyncFunction = (async () => {}).constructor as new (
   ...parts: string[]
 ) => (...values: unknown[]) => Promise<void>;
 
-/** The blocks of a language, but for those that show an error. `path` is from the root of the repository. */
+/**
+ * Returns a page's code blocks in `language`, except those that show an error. `path` is relative to the repository
+ * root.
+ */
 export function blocksOf(path: string, language: string): string[] {
   const text = readFileSync(
     join(import.meta.dirname, "../../..", path),
@@ -33,23 +36,23 @@ export async function runProgram(
   server: TestServer,
   given: Record<string, unknown> = {},
 ): Promise<unknown[][]> {
-  const there = code
+  const adapted = code
     .replaceAll("http://localhost:8080", server.url)
     .replace("the password that the server showed", server.password)
     .replaceAll(/import \{(.*?)\} from (".*?");/g, "const {$1} = modules[$2];");
-  const { outputText } = ts.transpileModule(there, {
+  const { outputText } = ts.transpileModule(adapted, {
     compilerOptions: {
       target: ts.ScriptTarget.ES2022,
       module: ts.ModuleKind.ESNext,
     },
   });
-  const said: unknown[][] = [];
-  const console = { log: (...words: unknown[]) => said.push(words) };
+  const printed: unknown[][] = [];
+  const console = { log: (...words: unknown[]) => printed.push(words) };
   const variables = { ...given, modules, console };
-  // In a block, so that it may have variables of the same names.
+  // Wrap the code in a block so that it can shadow the injected variables.
   const body = `{ ${outputText} }`;
   await new AsyncFunction(...Object.keys(variables), body)(
     ...Object.values(variables),
   );
-  return said;
+  return printed;
 }

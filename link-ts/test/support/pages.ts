@@ -1,4 +1,4 @@
-// Chromium, and pages for it from a server of our own.
+// Launches Chromium and serves test pages to it.
 import { existsSync, readFileSync } from "node:fs";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -32,7 +32,7 @@ export function launch(): Promise<Browser> {
   });
 }
 
-/** Serves the files of a folder; texts come first. */
+/** A static file server for one directory. In-memory files take precedence. */
 export class Pages {
   readonly #server: Server;
   url = "";
@@ -64,7 +64,7 @@ export class Pages {
   }
 }
 
-/** A page whose errors fail the test that made them. */
+/** Opens a page whose uncaught errors fail the current test. */
 export async function open(
   browser: Browser,
   url: string,

@@ -1,4 +1,4 @@
-// A TCP proxy that cuts, swallows and refuses, as networks do.
+// A TCP proxy that simulates network failures: dropped connections, black holes and refused connections.
 import {
   type AddressInfo,
   connect,
@@ -11,9 +11,9 @@ export class FaultyProxy {
   readonly #target: URL;
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
-  /** New connections are closed at once. */
+  /** Whether new connections are closed immediately. */
   isRefusing = false;
-  /** The next answer with this text is lost with its connection. */
+  /** The next response that contains this text is dropped, together with its connection. */
   losesAnswerWith: string | undefined;
   #isSilent = false;
   url = "";
@@ -35,12 +35,12 @@ export class FaultyProxy {
     await new Promise((resolve) => this.#server.close(resolve));
   }
 
-  /** Ends all connections without a word. */
+  /** Drops all connections without a close handshake. */
   cut(): void {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  /** Nothing goes through any more, and nobody is told; or it goes through again. */
+  /** Starts or stops silently discarding all traffic. */
   silence(on: boolean): void {
     this.#isSilent = on;
     for (const socket of this.#sockets)

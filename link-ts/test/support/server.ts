@@ -1,4 +1,4 @@
-// A server of its own for each test file: free port, temporary folder.
+// Starts a separate server for each test file, on a free port and in a temporary directory.
 import { type ChildProcess, execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { homedir, tmpdir } from "node:os";
@@ -12,7 +12,7 @@ export const binary = join(
   "kalamdb-server",
 );
 
-/** Where a server is, and how to end and begin it. */
+/** A server process that a test can stop and restart. */
 export class TestServer {
   readonly folder: string;
   readonly user = "root";
@@ -32,7 +32,7 @@ export class TestServer {
     return server;
   }
 
-  /** Begins, at the address of the last time. */
+  /** Starts the server. A restart reuses the previous port. */
   async start(): Promise<void> {
     const port = this.url ? new URL(this.url).port : "0";
     const child = spawn(binary, [], {
@@ -64,7 +64,7 @@ export class TestServer {
     });
   }
 
-  /** Runs the shell as root, and returns what it printed. */
+  /** Runs the CLI as root and returns its output. */
   shell(...args: string[]): string {
     const login = [
       "--url",
@@ -81,7 +81,7 @@ export class TestServer {
     });
   }
 
-  /** Ends as a crash does, or politely. */
+  /** Kills the server, or shuts it down gracefully. */
   async stop(signal: "SIGKILL" | "SIGTERM" = "SIGTERM"): Promise<void> {
     const child = this.#process;
     if (!child || child.exitCode !== null) return;
@@ -96,7 +96,7 @@ export class TestServer {
   }
 }
 
-/** Waits until something holds. */
+/** Waits until a condition is true. */
 export async function until(
   holds: () => boolean | Promise<boolean>,
   what: string,

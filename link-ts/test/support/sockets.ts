@@ -1,4 +1,4 @@
-// Sockets whose other end is the test.
+// Fake WebSockets, for which the test plays the server.
 import type { SocketConstructor } from "../../src/host.js";
 import type { SocketLike } from "../../src/types.js";
 import { until } from "./server.js";
@@ -31,7 +31,7 @@ export class FakeSocket implements SocketLike {
     this.onmessage?.({ data: JSON.stringify(message) });
   }
 
-  /** Opens, and takes the credentials. */
+  /** Opens the socket and accepts the credentials. */
   accept(): void {
     this.onopen?.({} as never);
     this.say({
@@ -47,13 +47,13 @@ export class FakeSocket implements SocketLike {
     });
   }
 
-  /** Opens, and refuses the credentials. */
+  /** Opens the socket and rejects the credentials. */
   refuse(): void {
     this.onopen?.({} as never);
     this.say({ type: "auth_error", message: "no such token" });
   }
 
-  /** Could not be opened, or is lost. */
+  /** Simulates a failed or lost connection. */
   cut(): void {
     this.onclose?.({ code: 1006, reason: "" });
   }
@@ -72,7 +72,7 @@ export class FakeSocket implements SocketLike {
     });
   }
 
-  /** Gives it a row, the last one of the load or not. */
+  /** Sends a row to the last subscription, optionally completing its snapshot. */
   row(id: number, has_more: boolean): void {
     this.say({
       type: "initial_data_batch",
@@ -102,7 +102,7 @@ function control(
   };
 }
 
-/** A class of sockets, and those that a client made of it. */
+/** A fake WebSocket class, and the instances that a client has created. */
 export class FakeSockets {
   readonly all: FakeSocket[] = [];
   readonly WebSocket: SocketConstructor;
@@ -118,7 +118,7 @@ export class FakeSockets {
     };
   }
 
-  /** The next one that the client opens, or has opened. */
+  /** Returns the next socket that the client opens, waiting for it if necessary. */
   async next(): Promise<FakeSocket> {
     const index = this.#taken;
     this.#taken += 1;

@@ -12,7 +12,7 @@ interface Call {
   authorization: string | undefined;
 }
 
-/** A server that gives numbered tokens; those in `ended` are to be renewed. */
+/** A fake server that issues numbered tokens. Tokens in `ended` are due for a refresh. */
 function source(
   auth: AuthKind | AuthProvider,
   refuse: (call: Call) => number = () => 200,
@@ -43,7 +43,7 @@ function source(
   return { tokens, calls, ended };
 }
 
-test("a password signs in once, also for calls at the same time", async () => {
+test("concurrent calls share one password sign-in", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"));
   expect(
     await Promise.all([
@@ -56,7 +56,7 @@ test("a password signs in once, also for calls at the same time", async () => {
   expect(calls.map(({ path }) => path)).toEqual(["/v1/api/auth/login"]);
 });
 
-test("a sign-in that began early is the one that all get, and whoever asks first hears why it failed", async () => {
+test("all callers share a prefetched sign-in, and the first receives its error", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"), () =>
     calls.length === 1 ? 401 : 200,
   );
@@ -71,7 +71,7 @@ test("a sign-in that began early is the one that all get, and whoever asks first
   expect(calls).toHaveLength(2);
 });
 
-test("a token that is about to end is refreshed, and the password counts when that fails", async () => {
+test("an expiring token is refreshed, with the password as the fallback", async () => {
   const { tokens, calls, ended } = source(
     Auth.basic("alice", "x"),
     ({ authorization }) => (authorization === "Bearer r2" ? 401 : 200),
@@ -90,7 +90,7 @@ test("a token that is about to end is refreshed, and the password counts when th
   ]);
 });
 
-test("a token that was refused is not used again, unless there is a newer one", async () => {
+test("a rejected token is replaced, unless a newer one is already cached", async () => {
   const { tokens, calls } = source(Auth.basic("alice", "x"));
   await tokens.get("use");
   expect(await tokens.get("refused", "a1")).toBe("a2");
@@ -101,7 +101,7 @@ test("a token that was refused is not used again, unless there is a newer one", 
   ]);
 });
 
-test("a function is asked on every dial, and before its token ends", async () => {
+test("the auth function is called for every connection, and before its token expires", async () => {
   let asked = 0;
   const { tokens, ended } = source(async () => {
     asked += 1;
@@ -114,7 +114,7 @@ test("a function is asked on every dial, and before its token ends", async () =>
   expect(await tokens.get("use")).toBe("t3");
 });
 
-test("a function that names another user on a dial is believed, whatever is known", async () => {
+test("the auth function can switch users on connect, even with a cached token", async () => {
   const answers = [
     Auth.basic("alice", "x"),
     Auth.basic("alice", "x"),
@@ -129,7 +129,7 @@ test("a function that names another user on a dial is believed, whatever is know
   expect(await tokens.get("dial")).toBe("a1");
   ended.add("a1");
   expect(await tokens.get("use")).toBe("a2");
-  // The socket knows the first token, and somebody has fetched another since.
+  // The socket still has the first token, but another caller has fetched a newer one.
   expect(await tokens.get("dial", "a1")).toBe("a3");
   expect(await tokens.get("dial", "a3")).toBe("a4");
   expect(await tokens.get("dial", "a4")).toBe("t");
@@ -165,7 +165,7 @@ test("an exchanged session is refreshed, also after a rejection or an outage", a
   ]);
 });
 
-test("a token given once cannot be renewed", async () => {
+test("a fixed token cannot be refreshed", async () => {
   const { tokens } = source(Auth.jwt("t"));
   expect(await tokens.get("use")).toBe("t");
   await expect(tokens.get("expiring", "t")).rejects.toMatchObject({
@@ -175,7 +175,7 @@ test("a token given once cannot be renewed", async () => {
   expect(await source(Auth.none()).tokens.get("use")).toBeUndefined();
 });
 
-test("a function that fails is worth another try", async () => {
+test("a failure of the auth function is retryable", async () => {
   const { tokens } = source(() => Promise.reject(new Error("offline")));
   await expect(tokens.get("use")).rejects.toMatchObject({
     code: "MISSING_AUTHORIZATION",
@@ -183,7 +183,7 @@ test("a function that fails is worth another try", async () => {
   });
 });
 
-test("a sign-in that hangs is given up, and worth another try", async () => {
+test("a sign-in that hangs times out with a retryable error", async () => {
   const limit = new AbortController();
   const timeout = vi.spyOn(AbortSignal, "timeout");
   timeout.mockReturnValueOnce(limit.signal);
@@ -202,7 +202,7 @@ test("a sign-in that hangs is given up, and worth another try", async () => {
   timeout.mockRestore();
 });
 
-test("a token that the server refuses is not said to have ended", async () => {
+test("a rejected token is not reported as expired", async () => {
   const { tokens, ended } = source(Auth.jwt("t"));
   await expect(tokens.get("refused", "t")).rejects.toMatchObject({
     code: "INVALID_CREDENTIALS",
@@ -213,8 +213,8 @@ test("a token that the server refuses is not said to have ended", async () => {
   });
 });
 
-describe("with several servers of which the first is down", () => {
-  /** Where requests went, when those to the first server fail with this. */
+describe("when the first of several servers is down", () => {
+  /** Returns where the requests went when the first server fails with this error. */
   async function asked(cause: unknown, ask: (http: Http) => Promise<unknown>) {
     const hosts: string[] = [];
     const fetch = async (url: unknown) => {
@@ -237,7 +237,7 @@ describe("with several servers of which the first is down", () => {
   const refresh = (http: Http) => http.refresh("r");
   const query = (http: Http) => http.sql("{}", "a");
 
-  test("a browser, which does not say why, signs in at the next one", async () => {
+  test("a browser, which hides the cause, signs in at the next server", async () => {
     expect(await asked(undefined, login)).toEqual(["one", "two", "answered"]);
     for (const ask of [refresh, query])
       expect(await asked(undefined, ask)).toEqual(["one", "UNREACHABLE"]);
@@ -249,12 +249,12 @@ describe("with several servers of which the first is down", () => {
     { code: "EHOSTUNREACH", syscall: "connect" },
     { code: "ENETUNREACH", syscall: "connect" },
     { code: "EAI_AGAIN", syscall: "getaddrinfo" },
-  ])("everything goes to the next one after $code", async (cause) => {
+  ])("all requests fail over after $code", async (cause) => {
     for (const ask of [login, refresh, query])
       expect(await asked(cause, ask)).toEqual(["one", "two", "answered"]);
   });
 
-  test("what may have been executed is not sent again", async () => {
+  test("a request that may have been executed is not resent", async () => {
     const cause = { code: "ETIMEDOUT", syscall: "read" };
     expect(await asked(cause, query)).toEqual(["one", "UNREACHABLE"]);
   });

@@ -1,4 +1,4 @@
-// What a client does with its connection, against sockets that the test holds.
+// Tests connection handling against fake sockets.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setFlagsFromString } from "node:v8";
@@ -16,7 +16,7 @@ const core = readFileSync(
   join(import.meta.dirname, "../../wasm/kalam_link_wasm_bg.wasm"),
 );
 
-/** Without an end, and not signed by anybody. */
+/** An unsigned token that never expires. */
 const TOKEN = "e30.e30.c2ln";
 const SOON = { delayFirstMs: 1, delayMaxMs: 1 };
 const NEVER = { delayFirstMs: 2 ** 50, delayMaxMs: 2 ** 50 };
@@ -48,11 +48,11 @@ async function connected(options?: Partial<ClientOptions>) {
   return { client, sockets, socket };
 }
 
-/** Lets everything happen that is not waiting for something. */
+/** Lets all pending callbacks run. */
 const settled = () => new Promise((resolve) => setTimeout(resolve));
 
-// The first of all: once the core is compiled, nothing can forbid it.
-test("a platform that forbids WebAssembly is named", async () => {
+// This test must run first, because the compiled core is cached for the whole process.
+test("a platform that forbids WebAssembly gets a clear error", async () => {
   const { WebSocket } = new FakeSockets();
   const client = new KalamClient(
     { url: "http://one", WebSocket },
@@ -68,7 +68,7 @@ test("a platform that forbids WebAssembly is named", async () => {
     });
 });
 
-describe("a live query ends, and with it whoever waits for its rows,", () => {
+describe("a live query closes, and its waiters are released,", () => {
   test.each<[string, (client: KalamClient, abort: AbortController) => void]>([
     ["by its signal", (_, abort) => abort.abort()],
     [
@@ -94,7 +94,7 @@ describe("a live query ends, and with it whoever waits for its rows,", () => {
   });
 });
 
-test("what is live fails when the core cannot start", async () => {
+test("live queries fail when the core cannot start", async () => {
   const client = new KalamClient(
     { url: "http://one", auth: Auth.jwt(TOKEN) },
     {
@@ -116,7 +116,7 @@ test("what is live fails when the core cannot start", async () => {
 });
 
 describe("credentials", () => {
-  test("that are refused once are replaced before connect says anything", async () => {
+  test("that are rejected once are replaced before connect settles", async () => {
     const tokens = ["old", "new"];
     const { client, sockets } = clientOf({
       auth: () => Auth.jwt(tokens.shift() ?? "none"),
@@ -129,7 +129,7 @@ describe("credentials", () => {
     expect(second.sent[0]).toMatchObject({ token: "new" });
   });
 
-  test("that are wrong end connect with their own code", async () => {
+  test("that are wrong make connect reject with their error code", async () => {
     const { client, sockets } = clientOf();
     const opening = client.connect();
     (await sockets.next()).refuse();
@@ -152,12 +152,12 @@ describe("credentials", () => {
 });
 
 describe("the socket that opens while the core loads", () => {
-  test("is the one that is used", async () => {
+  test("is reused", async () => {
     const { sockets } = await connected();
     expect(sockets.all.length).toBe(1);
   });
 
-  test("is left if the server ended it meanwhile", async () => {
+  test("is discarded if the server has closed it", async () => {
     let give = () => {};
     const given = new Promise<void>((resolve) => {
       give = resolve;
@@ -179,7 +179,7 @@ describe("the socket that opens while the core loads", () => {
   });
 });
 
-test("a signal ends a query that waits for a sign-in", async () => {
+test("a signal aborts a query that is waiting for a sign-in", async () => {
   const { client } = clientOf({
     auth: Auth.basic("alice", "x"),
     fetch: () => new Promise(() => {}),
@@ -220,7 +220,7 @@ test.each([
   },
 );
 
-test("only one whole statement is sent for another user", async () => {
+test("impersonation accepts only one complete statement", async () => {
   const sent: string[] = [];
   const { client } = clientOf({
     fetch: async (_, init) => {
@@ -245,7 +245,7 @@ test("only one whole statement is sent for another user", async () => {
 });
 
 describe("live rows", () => {
-  test("are iterated from the first complete ones on, also if their load is cut", async () => {
+  test("are iterated only once complete, even if the snapshot is interrupted", async () => {
     const { client, sockets, socket } = await connected();
     const live = client.live<{ id: bigint }>("SELECT id FROM t");
     const first = live[Symbol.asyncIterator]().next();
@@ -281,7 +281,7 @@ describe("live rows", () => {
     },
   );
 
-  test("are no longer failed when connect succeeds after the client gave up", async () => {
+  test("recover when connect succeeds after the client gave up", async () => {
     const { client, sockets } = clientOf({ reconnect: { attemptsMax: 1 } });
     const live = client.live("SELECT id FROM t");
     (await sockets.next()).cut();
@@ -298,7 +298,7 @@ describe("live rows", () => {
 });
 
 describe("the socket", () => {
-  test("stays closed after disconnect, whatever begins, until connect", async () => {
+  test("stays closed from disconnect until connect, even for new subscriptions", async () => {
     const { client, sockets } = await connected();
     const before = client.live("SELECT 1");
     await client.disconnect();
@@ -313,20 +313,20 @@ describe("the socket", () => {
     expect(begun).toEqual([before.id, after.id]);
   });
 
-  test("is not sought before its time because something begins", async () => {
+  test("does not skip the backoff for a new subscription", async () => {
     const { client, sockets, socket } = await connected({ reconnect: NEVER });
     socket.cut();
     expect(client.isReconnecting()).toBe(true);
     client.live("SELECT 1");
     await settled();
     expect(sockets.all).toHaveLength(1);
-    // Whoever asks for it has it at once.
+    // An explicit `connect` skips the backoff.
     void client.connect();
     (await sockets.next()).accept();
     expect(client.isConnected()).toBe(true);
   });
 
-  test("is opened at the second server without setAutoReconnect too", async () => {
+  test("fails over to the second server even without automatic reconnection", async () => {
     const { client, sockets } = clientOf({ url: ["http://one", "http://two"] });
     client.setAutoReconnect(false);
     const opening = client.connect();
@@ -342,7 +342,7 @@ describe("the socket", () => {
     ]);
   });
 
-  test("is given up after as many attempts as are allowed", async () => {
+  test("stops reconnecting at the attempt limit", async () => {
     const { client, sockets, socket } = await connected();
     const errors: string[] = [];
     client.onError(({ code }) => errors.push(code));
@@ -358,7 +358,7 @@ describe("the socket", () => {
   });
 });
 
-test("a timer keeps a program running only while a connection is wanted", async () => {
+test("a timer keeps the process alive only while a connection is wanted", async () => {
   await loadCore(() => WebAssembly.compile(core));
   const host = new Host({
     urls: ["http://one"],
@@ -366,8 +366,8 @@ test("a timer keeps a program running only while a connection is wanted", async 
     socket: new FakeSockets().WebSocket,
     early: undefined,
     onEvent: () => {},
-    onAsk: async () => undefined,
-    onBroken: () => {},
+    getToken: async () => undefined,
+    onCrash: () => {},
   });
   const timers = vi.spyOn(globalThis, "setTimeout");
   const at = host.now() + 3_600_000;
@@ -381,7 +381,7 @@ test("a timer keeps a program running only while a connection is wanted", async 
   expect([count, keeps]).toEqual([1, [false, true, false]]);
 });
 
-test("a subscription that is told to be over is over, and may be begun again at once", async () => {
+test("a subscription that received an error is closed, and can be restarted immediately", async () => {
   const { client, sockets } = clientOf({ reconnect: { attemptsMax: 1 } });
   const told: string[] = [];
   const begin = () =>
@@ -405,7 +405,7 @@ test("a subscription that is told to be over is over, and may be begun again at 
   expect(client.getSubscriptionCount()).toBe(1);
 });
 
-test("who hears that the connection is lost may connect again", async () => {
+test("a disconnect listener can reconnect", async () => {
   const { client, sockets, socket } = await connected();
   client.setAutoReconnect(false);
   let opening: Promise<void> | undefined;
@@ -419,7 +419,7 @@ test("who hears that the connection is lost may connect again", async () => {
 });
 
 describe("without setAutoReconnect", () => {
-  /** What is told outside of calls. */
+  /** The errors reported to `onError`. */
   function manual(client: KalamClient) {
     const errors: string[] = [];
     client.onError(({ code }) => errors.push(code));
@@ -436,7 +436,7 @@ describe("without setAutoReconnect", () => {
     expect(errors).toEqual(["UNREACHABLE"]);
   });
 
-  test("live rows fail when the connection is lost, and go on with subscriptions after connect", async () => {
+  test("live rows fail on a lost connection, and resume with subscriptions after connect", async () => {
     const { client, sockets, socket } = await connected();
     manual(client);
     const told: string[] = [];
@@ -454,7 +454,7 @@ describe("without setAutoReconnect", () => {
     expect(told).not.toContain("error");
   });
 
-  test("live rows do not fail if who hears of the loss connects again", async () => {
+  test("live rows do not fail if a disconnect listener reconnects", async () => {
     const { client, sockets, socket } = await connected();
     const errors = manual(client);
     const live = client.live("SELECT id FROM t");
@@ -470,7 +470,7 @@ describe("without setAutoReconnect", () => {
   });
 });
 
-test("a table that is subscribed to is one of the client's namespace", async () => {
+test("subscribe resolves a table in the client's namespace", async () => {
   const { client, socket } = await connected({ namespace: "chat" });
   await client.subscribe("messages", () => {});
   await client.subscribe("shop.orders", () => {});
@@ -484,14 +484,14 @@ test("a table that is subscribed to is one of the client's namespace", async () 
   expect(client.isSubscribedTo("orders")).toBe(false);
 });
 
-test("connect ends when the client is disconnected", async () => {
+test("disconnect rejects a pending connect", async () => {
   const { client } = clientOf();
   const opening = client.connect();
   await client.disconnect();
   await expect(opening).rejects.toMatchObject({ code: "DISCONNECTED" });
 });
 
-test("a client that was disconnected leaves no memory behind", async () => {
+test("a disconnected client leaks no memory", async () => {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as () => void;
   const used = async () => {

@@ -1,24 +1,24 @@
-// Every export has an example, and examples are right.
+// Checks that every export has an example that compiles, and that the API reference lists every export.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import ts from "typescript";
 import { expect, test } from "vitest";
 
-const folder = join(import.meta.dirname, "../..");
+const directory = join(import.meta.dirname, "../..");
 const entries = [
   "src/entry/browser.ts",
   "src/entry/node.ts",
   "src/entry/workerd.ts",
   "src/react.tsx",
   "src/tanstack-db.ts",
-].map((name) => join(folder, name));
+].map((name) => join(directory, name));
 
 const { options } = ts.parseJsonConfigFileContent(
-  ts.readConfigFile(join(folder, "tsconfig.doc.json"), (name) =>
+  ts.readConfigFile(join(directory, "tsconfig.doc.json"), (name) =>
     readFileSync(name, "utf8"),
   ).config,
   ts.sys,
-  folder,
+  directory,
 );
 
 interface Example {
@@ -26,12 +26,12 @@ interface Example {
   code: string;
 }
 
-/** Examples of what the entries export; those without one are under `lacking`. */
-function collect(): { examples: Example[]; lacking: string[] } {
+/** Collects the examples of all exports. Exports without an example are listed in `missing`. */
+function collect(): { examples: Example[]; missing: string[] } {
   const program = ts.createProgram(entries, options);
   const checker = program.getTypeChecker();
   const examples: Example[] = [];
-  const lacking: string[] = [];
+  const missing: string[] = [];
   for (const entry of entries) {
     const module = checker.getSymbolAtLocation(
       program.getSourceFile(entry) as ts.Node,
@@ -42,7 +42,7 @@ function collect(): { examples: Example[]; lacking: string[] } {
       const tags = symbol
         .getJsDocTags()
         .filter(({ name }) => name === "example");
-      if (tags.length === 0) lacking.push(symbol.name);
+      if (tags.length === 0) missing.push(symbol.name);
       for (const { text } of tags) {
         const code = ts.displayPartsToString(text);
         const [, block = ""] = /```tsx?\n(.*)```/s.exec(code) ?? [];
@@ -50,10 +50,10 @@ function collect(): { examples: Example[]; lacking: string[] } {
       }
     }
   }
-  return { examples, lacking };
+  return { examples, missing };
 }
 
-/** A module that has all examples, each in a function of its own. */
+/** Builds one module that contains each example in its own function. */
 function moduleOf(examples: Example[]): string {
   const prelude = `
     import { useState, type ReactNode } from "react";
@@ -76,14 +76,14 @@ function moduleOf(examples: Example[]): string {
       .split("\n")
       .filter((line) => !line.startsWith("import "))
       .join("\n")
-      // A component's return value.
+      // This example is the return value of a component.
       .replace(/^<KalamProvider/m, "void <KalamProvider");
     return `async function ${name}_${index}() {\n${body}\n}`;
   });
   return [prelude, ...functions].join("\n");
 }
 
-/** Types that the index exports, which examples name. */
+/** Returns the names of the exported types, which the examples refer to. */
 function names(entry: string): string[] {
   const program = ts.createProgram([entry], options);
   const checker = program.getTypeChecker();
@@ -97,15 +97,15 @@ function names(entry: string): string[] {
     .filter((name) => !values.includes(name));
 }
 
-const { examples, lacking } = collect();
+const { examples, missing } = collect();
 
 test("every export has an example", () => {
-  expect(lacking).toEqual([]);
+  expect(missing).toEqual([]);
   expect(examples.length).toBeGreaterThan(30);
 });
 
 test("examples compile", () => {
-  const name = join(folder, "examples.tsx");
+  const name = join(directory, "examples.tsx");
   const text = moduleOf(examples);
   const host = ts.createCompilerHost(options);
   const { getSourceFile, fileExists } = host;
@@ -115,12 +115,12 @@ test("examples compile", () => {
       ? ts.createSourceFile(path, text, ts.ScriptTarget.ES2022)
       : getSourceFile(path, ...rest);
   const program = ts.createProgram(
-    [name, join(folder, "src/virtual.d.ts")],
+    [name, join(directory, "src/virtual.d.ts")],
     options,
     host,
   );
   const file = program.getSourceFile(name);
-  const faults = [
+  const errors = [
     ...program.getSyntacticDiagnostics(file),
     ...program.getSemanticDiagnostics(file),
   ].map(({ messageText, start = 0 }) => {
@@ -128,5 +128,5 @@ test("examples compile", () => {
     const message = ts.flattenDiagnosticMessageText(messageText, "\n");
     return `${text.split("\n")[line - 1]}: ${message}`;
   });
-  expect(faults).toEqual([]);
+  expect(errors).toEqual([]);
 });

@@ -22,13 +22,13 @@ test("values are parameters, and names are quoted", () => {
   );
 });
 
-test("a table without a namespace gets that of the client", () => {
+test("an unqualified table gets the client's namespace", () => {
   expect(qualified("messages", "Chat")).toBe('"Chat".messages');
   expect(qualified("chat.messages", "shop")).toBe("chat.messages");
   expect(qualified("messages", undefined)).toBe("messages");
 });
 
-test("what would touch every row, or is no table, is refused", () => {
+test("an empty filter or an invalid table name is rejected", () => {
   const refused = { code: "INVALID_INPUT" };
   const check = (run: () => unknown) => {
     try {

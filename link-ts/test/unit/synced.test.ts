@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { ARRIVAL_MAX_MS, Synced } from "../../src/synced.js";
+import { ARRIVAL_MAX_MS, SyncedRows } from "../../src/synced.js";
 import type { Row } from "../../src/types.js";
 
 beforeEach(() => {
@@ -10,9 +10,9 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-const rows = () => new Synced<Row>(({ id }) => String(id));
+const rows = () => new SyncedRows<Row>(({ id }) => String(id));
 
-/** Whether a promise is resolved. */
+/** Tracks whether a promise has resolved. */
 function watch(promise: Promise<void>): () => boolean {
   let isOver = false;
   void promise.then(() => {
@@ -21,7 +21,7 @@ function watch(promise: Promise<void>): () => boolean {
   return () => isOver;
 }
 
-test("a stored row's time to arrive runs only while the rows are live", async () => {
+test("the timeout for a stored row runs only while the query is live", async () => {
   const synced = rows();
   synced.wake("offline");
   const isOver = watch(synced.arrival("1", { _seq: "5" }));
@@ -34,7 +34,7 @@ test("a stored row's time to arrive runs only while the rows are live", async ()
   expect(isOver()).toBe(true);
 });
 
-test("a deleted row's time to go begins with the answer", async () => {
+test("the timeout for a deleted row starts with the response", async () => {
   const synced = rows();
   synced.take([{ kind: "reset", rows: [{ id: 1, _seq: "1" }] }]);
   let answer = () => {};

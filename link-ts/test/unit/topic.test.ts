@@ -1,4 +1,4 @@
-// How rows of CONSUME become events.
+// Tests the conversion of CONSUME rows to events.
 import { expect, test } from "vitest";
 import { toMessage } from "../../src/topic.js";
 import { RowReader } from "../../src/values.js";

@@ -1,14 +1,14 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
-import { type Mutation, Turns } from "../../src/turns.js";
+import { type Mutation, RowWriteQueue } from "../../src/turns.js";
 import { until } from "../support/server.js";
 
 type Type = Mutation["type"];
 
-/** Writes whose answers and ends the test gives. */
+/** Creates writes whose responses and completion the test controls. */
 function writes() {
-  const turns = new Turns();
+  const turns = new RowWriteQueue();
   const log: string[] = [];
   const give = new Map<string, (error?: Error) => void>();
   const wait = (name: string) => {
@@ -31,7 +31,7 @@ function writes() {
       ({ message }) => log.push(`${name}: ${message}`),
     );
   };
-  /** What happens when this is given. */
+  /** Returns the events that follow from this step. */
   const after = async (name?: string, error?: Error) => {
     log.length = 0;
     if (name) give.get(name)?.(error);
@@ -41,7 +41,7 @@ function writes() {
   return { write, after };
 }
 
-test("a write is sent when the last one of each of its rows is answered, and is over after them", async () => {
+test("a write is sent after earlier writes to its rows get a response, and finishes after them", async () => {
   const { write, after } = writes();
   write("first", "insert", "a");
   write("other", "update", "b");
@@ -56,7 +56,7 @@ test("a write is sent when the last one of each of its rows is answered, and is 
   expect(await after("end both")).toEqual(["both is over"]);
 });
 
-test("a refused update lets the next write go on, a refused insert takes those of its row along", async () => {
+test("a rejected update does not block the next write, but a rejected insert fails later writes to its row", async () => {
   const { write, after } = writes();
   const no = new Error("no");
   write("update", "update", "a");
@@ -75,10 +75,10 @@ test("a refused update lets the next write go on, a refused insert takes those o
   expect(await after()).toEqual(["send again"]);
 });
 
-test("nothing is kept of a row whose writes are over", async () => {
+test("a row is forgotten once its writes have finished", async () => {
   setFlagsFromString("--expose-gc");
   const collect = runInNewContext("gc") as () => void;
-  const turns = new Turns();
+  const turns = new RowWriteQueue();
   const write = async () => {
     const key = {};
     const done = async () => {};
@@ -91,6 +91,6 @@ test("nothing is kept of a row whose writes are over", async () => {
     collect();
     return key.deref() === undefined;
   }, "the key collected");
-  // It was not collected along.
+  // The queue itself was not garbage collected.
   expect(turns).toBeDefined();
 });

@@ -11,7 +11,7 @@ function read(
   return new RowReader(fields, { timestamps }).object([cell]).c;
 }
 
-test("cells become values by the type of their column", () => {
+test("cells are converted according to their column type", () => {
   expect(read("BigInt", "-9223372036854775808")).toBe(-(2n ** 63n));
   expect(read("Double", "NaN")).toBeNaN();
   expect(read("Float", "-Infinity")).toBe(Number.NEGATIVE_INFINITY);
@@ -36,7 +36,7 @@ test("null stays null whatever the type", () => {
     expect(read(type, null)).toBeNull();
 });
 
-test("of two columns with one name each has its own type", () => {
+test("columns with the same name keep their own types", () => {
   const fields: Field[] = [
     { name: "id", data_type: "BigInt", index: 0 },
     { name: "id", data_type: "Text", index: 1 },
@@ -45,7 +45,7 @@ test("of two columns with one name each has its own type", () => {
   expect(reader.object(["1", "lobby"])).toEqual({ id: 1n, id_2: "lobby" });
 });
 
-test("values become cells that lose nothing", () => {
+test("values are encoded without loss", () => {
   expect(toCell(2n ** 63n - 1n)).toBe("9223372036854775807");
   expect(toCell(Number.NaN)).toBe("NaN");
   expect(toCell(new Date(5))).toBe(5_000);
@@ -61,7 +61,7 @@ test("values become cells that lose nothing", () => {
   expect(toParams([1n, "x"])).toBe('["1","x"]');
 });
 
-test("objects in arrays stand as themselves, and lose nothing either", () => {
+test("objects in arrays stay objects, without loss", () => {
   const at = new Date(5);
   const text = "1970-01-01T00:00:00.005Z";
   const bytes = Buffer.of(1, 2);
@@ -75,7 +75,7 @@ test("objects in arrays stand as themselves, and lose nothing either", () => {
   );
 });
 
-test("a date keeps its microseconds until it is set", () => {
+test("a date keeps its microseconds until it is modified", () => {
   for (const cell of [-1, 9_007_199_254_739_999, -9_007_199_254_739_999]) {
     const date = read("Timestamp", cell) as Date;
     expect(toCell(date)).toBe(cell);
