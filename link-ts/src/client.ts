@@ -1,13 +1,14 @@
 // The public client, which combines HTTP queries with the features that use the WebSocket.
 import { type AuthKind, type AuthProvider, TokenSource } from "./auth.js";
 import { Connection } from "./connection.js";
+import { Consumer } from "./consumer.js";
+import { ConsumerGroup } from "./consumer-group.js";
 import { loadCore, refreshAt, statementBounds } from "./core.js";
+import type { SocketConstructor } from "./core-host.js";
 import { type KalamError, uncaught } from "./errors.js";
 import { asChanges } from "./follow.js";
-import { ConsumerGroup } from "./group.js";
-import type { SocketConstructor } from "./host.js";
 import { Http, httpAddress } from "./http.js";
-import type { LiveQuery } from "./live.js";
+import type { LiveQuery } from "./live-query.js";
 import type { Platform } from "./platform.js";
 import { Presence } from "./presence.js";
 import { Queries, type QueryContext } from "./queries.js";
@@ -28,7 +29,6 @@ import type {
   SubscriptionInfo,
 } from "./types.js";
 import type { ValueOptions } from "./values.js";
-import { Consumer } from "./worker.js";
 
 /**
  * Options for {@link createClient}.

@@ -1,15 +1,15 @@
 // Manages the lifetime of a client's WebSocket: connecting, reconnecting and releasing the core.
 import type { TokenReason, TokenSource } from "./auth.js";
 import { type CoreEvent, loadCore, type SocketResponse } from "./core.js";
-import { guarded, KalamError, unlessAborted } from "./errors.js";
 import {
   DELAY_FIRST_MS,
   DELAY_MAX_MS,
-  UNLIMITED_ATTEMPTS,
   Host,
   type SocketConstructor,
   TIMEOUT_MAX_MS,
-} from "./host.js";
+  UNLIMITED_ATTEMPTS,
+} from "./core-host.js";
+import { guarded, KalamError, unlessAborted } from "./errors.js";
 import { toError } from "./http.js";
 import { type Platform, watchNetwork } from "./platform.js";
 import { Socket } from "./socket.js";

@@ -2,17 +2,17 @@
 export { Auth, type AuthKind, type AuthProvider } from "./auth.js";
 export { BrowserSession, type SessionState } from "./browser-session.js";
 export type { ClientOptions, KalamClient } from "./client.js";
+export type { SocketConstructor } from "./core-host.js";
 export { KalamError, type KalamErrorInit } from "./errors.js";
-export type { SocketConstructor } from "./host.js";
 export type {
   EditsListener,
   LiveEdit,
   LiveQuery,
   RowsListener,
-} from "./live.js";
-export type { PiecesOptions } from "./pieces.js";
+} from "./live-query.js";
 export type { Presence } from "./presence.js";
 export type { Queries } from "./queries.js";
+export type { PiecesOptions } from "./stream-into.js";
 export type { ConsumeOptions, TopicEvent, TopicHandler } from "./topic.js";
 export type {
   BatchControl,

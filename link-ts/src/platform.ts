@@ -1,7 +1,7 @@
 // Platform differences: loading WebAssembly, finding a WebSocket and watching the network state.
 import { fromBase64 } from "./base64.js";
 import type { LoadModule } from "./core.js";
-import type { SocketConstructor } from "./host.js";
+import type { SocketConstructor } from "./core-host.js";
 
 /** The behaviour that differs between runtimes. */
 export interface Platform {

@@ -3,12 +3,12 @@ import type { TokenSource } from "./auth.js";
 import { enclosable, loadCore } from "./core.js";
 import { KalamError } from "./errors.js";
 import type { Envelope, Http } from "./http.js";
-import { type PiecesOptions, writePieces } from "./pieces.js";
 import type { Platform } from "./platform.js";
-import { runQuery } from "./query.js";
 import { newRequestId } from "./request-id.js";
+import { runQuery } from "./run-query.js";
 import { deleteFrom, insertInto, invalid, updateSet } from "./statements.js";
-import { parseExactly } from "./times.js";
+import { type PiecesOptions, writePieces } from "./stream-into.js";
+import { parseExactly } from "./timestamps.js";
 import { inTransaction, withoutBegin } from "./transaction.js";
 import type {
   QueryAnswer,

@@ -1,4 +1,4 @@
-import type { SocketConstructor } from "./host.js";
+import type { SocketConstructor } from "./core-host.js";
 import type { SocketLike } from "./types.js";
 
 /** The callbacks for the events of a socket. */

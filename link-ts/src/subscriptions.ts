@@ -1,8 +1,8 @@
 // Tracks a client's subscriptions and live queries, and routes the core's events to them.
 import { type SubscriptionCoreEvent, withNamespace } from "./core.js";
+import type { Host } from "./core-host.js";
 import { guarded, KalamError } from "./errors.js";
-import type { Host } from "./host.js";
-import { LiveQuery } from "./live.js";
+import { LiveQuery } from "./live-query.js";
 import { qualified } from "./statements.js";
 import type {
   LiveOptions,

@@ -10,16 +10,16 @@ import type {
 import { type KalamClient, KalamError, type Row } from "kalam-link";
 import { newRequestId } from "./request-id.js";
 import { writeWithRetry } from "./retry.js";
+import { RowWriteQueue } from "./row-write-queue.js";
 import {
+  checkTableName,
   conditions,
   insertInto,
   invalid,
-  checkTableName,
   qualified,
   updateSet,
 } from "./statements.js";
-import { SyncedRows } from "./synced.js";
-import { RowWriteQueue } from "./turns.js";
+import { SyncedRows } from "./synced-rows.js";
 
 /**
  * The key of a row in a collection. It is the primary key value, with a BIGINT as a string and a `Date` as an ISO 8601

@@ -1,5 +1,5 @@
 // The public types for consuming a topic, and the conversion of CONSUME rows to events.
-import { parseExactly } from "./times.js";
+import { parseExactly } from "./timestamps.js";
 import type { Row } from "./types.js";
 import type { RowReader } from "./values.js";
 

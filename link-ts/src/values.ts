@@ -9,7 +9,7 @@ import {
   shortText,
   type TimeCell,
   timeCell,
-} from "./times.js";
+} from "./timestamps.js";
 import type { Field, Row } from "./types.js";
 
 /** The settings for converting cells to JavaScript values. */

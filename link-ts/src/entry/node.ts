@@ -1,8 +1,8 @@
 // The entry point for Node.
 import packed from "virtual:core";
 import { type ClientOptions, KalamClient } from "../client.js";
+import type { SocketConstructor } from "../core-host.js";
 import { KalamError } from "../errors.js";
-import type { SocketConstructor } from "../host.js";
 import { globalSocket, type Platform, unpack } from "../platform.js";
 
 export * from "../index.js";

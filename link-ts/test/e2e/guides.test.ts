@@ -1,6 +1,6 @@
 // Runs each guide's SQL, then its TypeScript as one program, and compares the output with the code's comments.
 import { expect, onTestFinished, test } from "vitest";
-import { blocksOf, runProgram } from "../support/documents.js";
+import { blocksOf, runProgram } from "../support/doc-examples.js";
 import { TestServer } from "../support/server.js";
 
 const guides = ["row-level-security", "agents"];

@@ -1,7 +1,7 @@
 // Runs the code blocks of README.md and then of docs/sdk/javascript.md.
 import { afterAll, beforeAll, expect, test } from "vitest";
 import * as link from "../../dist/node.js";
-import { blocksOf, runProgram } from "../support/documents.js";
+import { blocksOf, runProgram } from "../support/doc-examples.js";
 import { TestServer } from "../support/server.js";
 
 const blocks = ["link-ts/README.md", "docs/sdk/javascript.md"].flatMap((path) =>

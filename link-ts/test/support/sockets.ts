@@ -1,5 +1,5 @@
 // Fake WebSockets, for which the test plays the server.
-import type { SocketConstructor } from "../../src/host.js";
+import type { SocketConstructor } from "../../src/core-host.js";
 import type { SocketLike } from "../../src/types.js";
 import { until } from "./server.js";
 

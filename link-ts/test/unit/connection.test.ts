@@ -7,8 +7,8 @@ import { describe, expect, test, vi } from "vitest";
 import { Auth } from "../../src/auth.js";
 import { type ClientOptions, KalamClient } from "../../src/client.js";
 import { loadCore } from "../../src/core.js";
+import { Host } from "../../src/core-host.js";
 import { KalamError } from "../../src/errors.js";
-import { Host } from "../../src/host.js";
 import { until } from "../support/server.js";
 import { FakeSockets } from "../support/sockets.js";
 

@@ -1,5 +1,5 @@
 // Tracks the rows that a TanStack DB collection has received, so that an optimistic write can wait for its stored row.
-import type { LiveEdit } from "./live.js";
+import type { LiveEdit } from "./live-query.js";
 import type { LiveStatus, Row } from "./types.js";
 
 /** A change to apply to a store of rows that is indexed by key. */

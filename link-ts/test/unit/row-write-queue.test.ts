@@ -1,7 +1,7 @@
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, test } from "vitest";
-import { type Mutation, RowWriteQueue } from "../../src/turns.js";
+import { type Mutation, RowWriteQueue } from "../../src/row-write-queue.js";
 import { until } from "../support/server.js";
 
 type Type = Mutation["type"];

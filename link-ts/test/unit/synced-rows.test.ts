@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { ARRIVAL_MAX_MS, SyncedRows } from "../../src/synced.js";
+import { ARRIVAL_MAX_MS, SyncedRows } from "../../src/synced-rows.js";
 import type { Row } from "../../src/types.js";
 
 beforeEach(() => {
