@@ -130,3 +130,42 @@ test("examples compile", () => {
   });
   expect(errors).toEqual([]);
 });
+
+test("the API reference lists every export and every public class member", () => {
+  const page = readFileSync(
+    join(directory, "../docs/sdk/javascript-api.md"),
+    "utf8",
+  );
+  const program = ts.createProgram(entries, options);
+  const checker = program.getTypeChecker();
+  const exported = entries
+    .map((entry) => program.getSourceFile(entry) as ts.Node)
+    .flatMap((file) =>
+      checker.getExportsOfModule(
+        checker.getSymbolAtLocation(file) as ts.Symbol,
+      ),
+    )
+    .map((symbol) =>
+      symbol.flags & ts.SymbolFlags.Alias
+        ? checker.getAliasedSymbol(symbol)
+        : symbol,
+    );
+  const members = exported
+    .flatMap(({ declarations = [] }) =>
+      declarations.filter(ts.isClassDeclaration),
+    )
+    .flatMap((declaration) => [...declaration.members])
+    .filter(
+      (member) =>
+        !ts
+          .getJSDocTags(member)
+          .some(({ tagName }) => tagName.text === "internal"),
+    )
+    .flatMap(({ name }) => (name && ts.isIdentifier(name) ? name.text : []));
+  expect(members).toContain("streamInto");
+  // A name counts only at the start of a code span, so that a word in a sentence does not satisfy the check.
+  const undocumented = [...exported.map(({ name }) => name), ...members].filter(
+    (name) => !new RegExp(`\`(new )?${name}[\`(<]`).test(page),
+  );
+  expect(undocumented).toEqual([]);
+});
